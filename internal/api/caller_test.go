@@ -280,6 +280,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/replication/readiness":          Member,
 	"POST /internal/moves/switch":                   Member,
 	"GET /internal/instances/adapt":                 Member,
+	"POST /internal/instances/profile-disks":        Member,
 	"POST /1.0/images":                              trusted,
 	"GET /1.0/images/remote-aliases":                trusted,
 	"GET /1.0/images/aliases":                       trusted,

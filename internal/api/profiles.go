@@ -59,7 +59,10 @@ func (s *Server) profilePut(c *call, _ *raftstore.View, project string) (reply, 
 		put, err := next(now)
 		changesACLs = acls.DifferIn(now.Devices, put.Devices)
 		warnAboutNICACLs(c, s.cfg.Store.Local().View, project, now.Devices, put.Devices)
-		return put, err
+		if err != nil {
+			return put, err
+		}
+		return put, s.checkProfileDisks(c, now, put)
 	}
 	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), warned, c.caller.requestor()); err != nil {
 		return reply{}, err

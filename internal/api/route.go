@@ -331,6 +331,7 @@ func routeTable() []Route {
 		{"GET", pathRemoteSocket + "{id}", Member, longRunning, (*Server).remoteSocket},
 		serve(getBackups, anyMember, (*Server).memberBackupsGet),
 		serve(applyProfile, anyMember, (*Server).applyProfileGet),
+		serve(profileDisksEndpoint, anyMember, (*Server).profileDisksPost),
 		serve(placement.CapacityEndpoint, anyMember, (*Server).capacityGet),
 		serve(placement.DevicesEndpoint, anyMember, (*Server).hostDevicesPost),
 		serve(placement.ReserveEndpoint, anyMember, (*Server).reservePost),

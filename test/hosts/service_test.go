@@ -168,7 +168,7 @@ func TestLaunchRunsAServiceInOneCommand(t *testing.T) {
 	t.Log("mounts that cannot work, or that surprise")
 	for flags, want := range map[string]string{
 		"--file env:/etc/conf.d":                      `is a file, but "/etc/conf.d" is a directory`,
-		"--volume v1:/etc/conf.d/default.conf:ro":     `(?s)stays empty.*is a directory, but .* is a file`,
+		"--volume v1:/etc/conf.d/default.conf:ro":     `is a directory, but .* is a file`,
 		"--file site:/site --volume v2:/site/data -e": `(?s)outlasts the ephemeral.*needs the mount point "/site/data"`,
 	} {
 		one.failsWith(in+"incus launch app "+flags, want)
@@ -238,7 +238,7 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 	one.sh("incus exec dashboard -- sh -c 'busybox ln -s /var/lib /state; busybox ln -s ../state/app /etc/app'", "")
 	one.failsWith("incus persist dashboard /etc/app", "already on the disk .* symbolic link")
 	one.incus("stop", "dashboard")
-	one.failsWith("incus persist dashboard /state/app/rows", "already on the disk .* symbolic link")
+	one.failsWith("incus persist dashboard /state/app/rows", "path is on the disk dashboard-app")
 	one.sh("incus persist dashboard /bin 2>&1", `"/bin" may contain the program`)
 
 	t.Log("a single file is no disk for data")
@@ -247,8 +247,8 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 	one.failsWith("incus update notes v2", `erase data on the root disk: "/notes"`)
 
 	t.Log("files beneath a disk")
-	one.sh(`incus storage volume create local late --target server2; incus storage volume attach local late notes /notes
-		incus exec notes -- sh -c 'echo x >/notes/second'`, "")
+	one.sh(`incus storage volume create local late --target server2; echo x | incus storage volume file push - local late/second
+		incus storage volume attach local late notes /notes`, "")
 	one.failsWith("incus update notes v2", `"late" hides "/notes/first", and has no copy`)
 	one.incus("stop", "notes")
 	for _, path := range []string{"/etc/conf.d/default.conf", "/notes/third"} {
@@ -261,8 +261,9 @@ func TestUpdateLeavesNoDataBehind(t *testing.T) {
 	one.sh(`incus config device set notes late attached=false
 		incus file pull notes/notes/first - | incus storage volume file push - local late/first
 		incus config device unset notes late attached
+		echo early | incus file push - notes/var/lib/app/rows
 		incus storage volume create local empty --target server2; incus storage volume attach local empty notes /var/lib/app
-		echo early | incus file push - notes/var/lib/app/rows; mkdir "$INCUS_DIR/site"; echo x | incus file push -p - notes/site/a
+		mkdir "$INCUS_DIR/site"; echo x | incus file push -p - notes/site/a
 		incus config device add notes site disk source="$INCUS_DIR/site" path=/site readonly=true`, "")
 	one.failsWith("incus update notes v2", `disk: "/site" \(the disk "site" hides "/site/a", and has no copy\)\n`)
 	one.sh(`incus config device set notes site attached=false; incus file pull notes/site/a "$INCUS_DIR/site/a"
@@ -344,16 +345,4 @@ func TestPersistSurvivesAClosedTerminal(t *testing.T) {
 		kill -HUP $client; incus exec c -- sh -c 'echo >/dev/shm/exit' </dev/null || true
 		wait $client || true`, "")
 	h.await("incus list -f csv -c s,devices:c-data.path", "^RUNNING,/data$")
-}
-
-func TestFilesBeneathADiskOfAStoppedSystemContainerGiveAWarning(t *testing.T) {
-	h := withApplications(t)
-	h.sh(`incus image import --alias tiny `+servers.TinyImage(t)+`; incus init tiny c; echo hidden | incus file push -p - c/srv/data/a
-		incus file create --type symlink c/link /srv/data
-		incus storage volume create local data; incus storage volume attach local data c /srv/data`, "")
-	const warning = `^Warning: c is stopped, so "/srv/data" .* incus storage volume file`
-	h.sh("incus file pull c/link/a - 2>&1", warning+"\nhidden$")
-	h.sh("incus file pull -r c/srv "+t.TempDir()+" 2>&1", warning+"$")
-	h.sh("echo x | incus file push - c/srv/data/b 2>&1", warning+"$")
-	h.sh("incus file create c/srv/database 2>&1; incus start c; incus file create c/srv/data/a 2>&1", "^$")
 }

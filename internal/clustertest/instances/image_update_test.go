@@ -170,10 +170,10 @@ func TestStartOutlastsASlowCopyIntoAVolume(t *testing.T) {
 		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop", Force: true})
 		pool := filepath.Join(c.Owner.Dir(), "storage-pools/local")
 		roots, _ := filepath.Glob(pool + "/containers/*/rootfs")
-		fixture.Must(t, os.MkdirAll(roots[0]+"/data/rows", 0o755))
 		fixture.Must(t, c.Owner.Run(c.Context(), "POST", "/1.0/storage-pools/local/volumes/custom", map[string]string{"name": "data"}))
 		disk := map[string]api.ConfigMap{"rows": {"type": "disk", "pool": "local", "source": "data", "path": "/data"}}
 		fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"devices": disk}, nil))
+		fixture.Must(t, os.MkdirAll(roots[0]+"/data/rows", 0o755)) // too late for the copy of the attachment
 		const seedTime = 3 * time.Minute
 		c.seedTime.Store(int64(seedTime))
 		fixture.Must(t, c.Owner.Do(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "start"}, nil))

@@ -189,8 +189,10 @@ func (h *host) seedVolumes(ctx context.Context, view *state.View, i *state.Insta
 		if !acceptsCopy(device, row) {
 			continue
 		}
-		if err := h.seedVolume(ctx, view, i, row, name, device["path"]); err != nil {
-			return errStartValidation(name, err)
+		if err := h.seedVolume(ctx, view, i, row, device["path"]); err != nil {
+			return errStartValidation(name, api.AsError(err).
+				WithHint("the files are still on the root disk; free space if it is short, and try again\n"+
+					"  to run without the volume: incus config device remove %s %s", commandTarget(i), name))
 		}
 	}
 	return nil
@@ -203,7 +205,8 @@ func acceptsCopy(device map[string]string, volume *state.Entity) bool {
 	return mountPoint(device) != "" && !readOnly && !unmapped
 }
 
-func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, device, dir string) error {
+// seedVolume copies a directory of a stopped container's root disk into a volume, unless that has files or is in use.
+func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, dir string) error {
 	unlock, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Shared, Purpose: "attach"})
 	if err != nil {
 		return err
@@ -238,9 +241,7 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 		return err
 	}
 	if err := archive.Seed(ctx, filepath.Join(rootDir, "rootfs"), dir, volume, !hasOwner); err != nil {
-		return api.AsError(fmt.Errorf("copy %s into the empty volume %q: %w", dir, row.Name, err)).
-			WithHint("the files are still on the root disk; free space if it is short, and try again\n"+
-				"  to run without the volume: incus config device remove %s %s", commandTarget(i), device)
+		return fmt.Errorf("copy %s into the empty volume %q: %w", dir, row.Name, err)
 	}
 	rootdiff.MarkCopied(rootDir, dir, row.ID)
 	return nil

@@ -54,7 +54,10 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 			if err := s.unpackImage(ctx, i, progress); err != nil {
 				return err
 			}
-			return s.checkNewSettings(ctx, i)
+			if err := s.checkNewSettings(ctx, i); err != nil {
+				return err
+			}
+			return s.prepareImageDisks(ctx, i)
 		})
 	}, nil
 }

@@ -81,6 +81,24 @@ func (s diskSource) needsSeed(ctx context.Context) (needed bool, err error) {
 	return needed, err
 }
 
+// isEmpty reports whether the source is a directory without entries.
+func (s diskSource) isEmpty(ctx context.Context) (bool, error) {
+	if s.isWholeVolume() {
+		return s.needsSeed(ctx)
+	}
+	content, err := s.contentOf(ctx, ".")
+	return content == archive.NoEntries, err
+}
+
+// contentOf classifies a directory of the source. A tmpfs has none.
+func (s diskSource) contentOf(ctx context.Context, name string) (content archive.Content, err error) {
+	err = s.withDir(ctx, func(dir string) (err error) {
+		content, err = archive.ContentOf(dir, path.Join(s.subpath, name))
+		return err
+	})
+	return content, err
+}
+
 // withDir calls use with the directory that contains subpath, if there is one.
 func (s diskSource) withDir(ctx context.Context, use func(dir string) error) error {
 	if s.dir != "" {

@@ -17,14 +17,11 @@ import (
 	"incusd/internal/state"
 )
 
-// PreparePersist prepares to copy files of an application container's root disk into volumes, and to attach those in their place.
+// PreparePersist prepares to copy files of a container's root disk into volumes, and to attach those in their place.
 //
 // The copy is made in the middle of a restart, so the desired power state never changes. The disks are added last, in one command.
 // After a failure or a crash, the container therefore runs either with all of them, or as before.
 func (s *Service) PreparePersist(i *state.Instance, post api.InstancePersistPost, by *api.EventRequestor) (Task, error) {
-	if !i.IsApplication() {
-		return nil, api.Errorf(api.BadRequest, "Instance %q is a system container, whose volumes get no files from the root disk", i.Name)
-	}
 	if len(post.Devices) == 0 {
 		return nil, api.Errorf(api.BadRequest, "The request has no devices").WithHint("add a disk for each directory or file")
 	}
@@ -114,7 +111,7 @@ func (p persistence) checkDisk(ctx context.Context, view *state.View, next *stat
 			WithHint("use a writable, attached disk whose source is a custom volume without security.unmapped")
 	}
 	point := mountPoint(p.disks[name])
-	if runtime.IsNameFile(point) {
+	if next.IsApplication() && runtime.IsNameFile(point) {
 		return api.Errorf(api.BadRequest, "%s is generated at each start", point).WithHint("use the keys oci.hosts and oci.dns.*")
 	}
 	for other, disk := range p.disks {
@@ -181,7 +178,7 @@ func (p persistence) fillAndAttach(ctx context.Context) error {
 func (p persistence) fill(ctx context.Context, view *state.View, next *state.Instance, name string) error {
 	source, point := p.diskSource(view, next, p.disks[name]), mountPoint(p.disks[name])
 	if source.isWholeVolume() {
-		return p.seedVolume(ctx, view, next, source.volume, name, point)
+		return p.seedVolume(ctx, view, next, source.volume, point)
 	}
 	rootDir, err := p.mountRoot(ctx, view, next)
 	if err != nil {

@@ -72,6 +72,11 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err != nil {
 		return err
 	}
+	admit, err := r.prepareNewDisks(ctx, view, i, next)
+	if err != nil {
+		return err
+	}
+	defer admit()
 	undoResize, err := r.resize(ctx, view, i, next)
 	if err != nil {
 		return err

@@ -185,7 +185,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	instance, _, err := c.Instance(ctx, name)
 	if err == nil {
 		warnIfNoNetwork(a, instance)
-		warnAboutApplication(a, arg, instance, nil)
+		warnAboutApplication(a, arg, instance, warnOfKeptVolumes(ctx, a, c, instance))
 	}
 	if err == nil && start {
 		instanceops.WarnOfSecondWriter(ctx, a, c, arg, instance)

@@ -199,6 +199,11 @@ func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.Instances
 				return later, err
 			}
 			_, exists = volumes[disk["source"]]
+			if !exists && pool == "" {
+				if err := checkOtherPools(ctx, c, disk); err != nil {
+					return later, err
+				}
+			}
 		}
 		if exists {
 			addDevice(post.Devices, expanded, path.Base(disk["source"]), disk)
@@ -252,9 +257,6 @@ func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name s
 		for _, disk := range l.disks {
 			if err := v.addDisk(ctx, disk); err != nil {
 				return err
-			}
-			if disk["readonly"] != "" {
-				a.Warnf("the new volume %q is read-only, so it stays empty, and hides the image's files in %q", disk["source"], disk["path"])
 			}
 		}
 		if err := v.provide(ctx, l.files); err != nil {

@@ -24,8 +24,8 @@ import (
 func persistCommand(a *cli.App) *cobra.Command {
 	var size string
 	cmd := &cobra.Command{
-		Use: "persist [<remote>:]<instance> <path>...", Short: "Move directories of an application container into volumes",
-		Long: "Move directories of an application container into volumes, so that updates keep them.\n\n" +
+		Use: "persist [<remote>:]<instance> <path>...", Short: "Move directories of a container into volumes",
+		Long: "Move directories of a container into volumes, so that updates and rebuilds keep them.\n\n" +
 			"Each directory gets a new volume in the pool of the root disk. Single files share one volume.\n" +
 			"A running container is stopped during the copy.",
 		Example:           "  incus persist grafana /var/lib/grafana",
@@ -53,6 +53,9 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name, size strin
 		return err
 	}
 	for _, dir := range dirs {
+		if !api.IsApplication(i.Config) {
+			break // it gets no updates
+		}
 		if mayHoldProgram(i, dir) {
 			a.Warnf("%q may contain the program. The volume hides that directory of later images, so updates will not replace "+
 				"its files. To undo this, remove the disk with incus config device remove, and persist only the data", dir)
@@ -113,10 +116,6 @@ func startCommandOf(i *api.Instance) string {
 }
 
 func checkPersistable(i *api.Instance, paths []string) error {
-	if !api.IsApplication(i.Config) {
-		return api.Errorf(api.BadRequest, "Instance %q is a system container, which keeps its root disk", i.Name).
-			WithHint("to add a volume, see incus storage volume attach")
-	}
 	for _, name := range paths {
 		top, _, _ := strings.Cut(path.Join("/", name)[1:], "/")
 		if !path.IsAbs(name) || slices.Contains([]string{"", "dev", "proc", "sys"}, top) {
@@ -215,6 +214,10 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 // addDisksFor creates a volume for each directory and one for all files, and adds their disks.
 func (v *newVolumes) addDisksFor(ctx context.Context, dirs, files []string) error {
 	for _, dir := range dirs {
+		if volume, ok := keptVolume(v.existing, v.instance.Name, dir); ok {
+			message, hint := describeKept(v.instance, volume, dir)
+			return api.Errorf(api.Conflict, "%s", message).WithHint("%s", hint)
+		}
 		if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
 			return err
 		}

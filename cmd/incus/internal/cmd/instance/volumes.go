@@ -90,7 +90,7 @@ func (v *newVolumes) attach(ctx context.Context, a *cli.App, c *client.Client) e
 	if err != nil {
 		return err
 	}
-	if instanceops.IsActive(i.StatusCode) { // the volume would stay empty
+	if instanceops.IsActive(i.StatusCode) { // its program has run without the volume
 		return api.Errorf(api.Conflict, "Instance %q was started meanwhile", i.Name).WithHint("try again")
 	}
 	if i.Devices == nil {
