@@ -2,11 +2,12 @@
 
 import { path } from "../core/api.js";
 import { isClustered, needsMember, needsQuorum, targets } from "../core/cluster.js";
-import { isTrue } from "../core/containers.js";
+import { containerURL, isActive, isTrue } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
 import * as sources from "../core/sources.js";
-import { choiceField, fieldRow, projectField, textField, withoutEmpty } from "../widgets/fields.js";
+import { checkField, choiceField, fieldRow, projectField, textField, withoutEmpty } from "../widgets/fields.js";
 import { keyField } from "../widgets/key_fields.js";
+import { note, notice } from "../widgets/parts.js";
 import { withSource } from "../widgets/with_source.js";
 import { deletion, editSettings, guarded, needsContainer, needsUnused } from "./configuration.js";
 import { addDeviceStep, freeDeviceName, rootDisk } from "./devices.js";
@@ -15,8 +16,9 @@ import { targetFlag, targetParameter } from "./placement.js";
 /** @import {Content} from "../core/html.js" */
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Step} from "../core/tasks.js" */
-/** @import {Pool, Project, Volume} from "../core/types.js" */
+/** @import {Config, Container, Pool, Project, Volume} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
 /** @import {Target} from "./configuration.js" */
 
 /** @typedef {Pick<Volume, "project" | "pool" | "name" | "location">} VolumeIdentity */
@@ -96,12 +98,42 @@ export const createVolume = (projects) => ({
     project && pool ? [createVolumeStep({ project, pool, name: name.trim(), location: target }, size)] : [],
 });
 
+/** @type {(project: Project | undefined, volumes: Volume[]) => Volume[]} those that a project's containers can attach, on any member */
+export function attachable(project, volumes) {
+  const owner = project && isTrue(project.config["features.storage.volumes"] ?? "") ? project.name : "default";
+  return volumes.filter((v) => v.project === owner && v.content_type === "filesystem");
+}
+
+/** @param {Volume} v */
+export const placeOf = (v) => (isClustered() ? `in ${v.pool} on ${v.location}` : `in ${v.pool}`);
+
+/**
+ * keptVolumeField asks before a new volume gets the name of an unused one elsewhere, which a deleted container may have left.
+ * @type {(item: Item, volumes: Volume[], values: Values) => Content}
+ */
+function keptVolumeField({ container: c, project }, volumes, { name = "", pool }) {
+  const isElsewhere = (/** @type {Volume} */ v) => v.pool !== pool || (isClustered() && v.location !== c.location);
+  const kept = attachable(project, volumes).find((v) => v.name === name.trim() && !v.used_by?.length && isElsewhere(v));
+  if (!kept) return null;
+  return [
+    notice("doubt", `The unused volume ${kept.name} ${placeOf(kept)} may have earlier data. Only a container on its member can attach it.`),
+    checkField("afresh", "Create an empty volume of the same name", { required: true }),
+  ];
+}
+
+/** @type {(c: Container, name: string, disk: Config) => Step} attaches an empty volume during a restart, which copies the files */
+function persistStep(c, name, disk) {
+  const url = containerURL(c, "/persist");
+  const body = { devices: { [name]: { type: "disk", ...disk } } };
+  return {
+    command: incus("", "query", "--wait", "-X", "POST", url, "-d", JSON.stringify(body)),
+    run: (task) => task.request("POST", url, body),
+  };
+}
+
 /** @type {(item: Item, volumes: Volume[]) => Content} */
 function volumeField({ container: c, project }, volumes) {
-  const owner = isTrue(project?.config["features.storage.volumes"] ?? "") ? c.project : "default";
-  const near = volumes.filter(
-    (v) => v.project === owner && v.content_type === "filesystem" && (!isClustered() || v.location === c.location),
-  );
+  const near = attachable(project, volumes).filter((v) => !isClustered() || v.location === c.location);
   /** @type {[string, string][]} */
   const choices = near.map((v) => [`${v.pool}/${v.name}`, `${v.name} in ${v.pool}${v.used_by?.length ? " (in use)" : ""}`]);
   return choiceField("volume", "Volume", [["", "A new volume"], ...choices]);
@@ -114,7 +146,7 @@ export function addVolume(item) {
     verb: "Add",
     subject: `a volume to ${qualified(c)}`,
     obstacle: needsContainer(c),
-    body: ({ volume, pool }) => [
+    body: ({ volume, pool, name }) => [
       textField("directory", "Directory in the container", { required: true, pattern: "\\s*/.+", placeholder: "/var/lib/data" }),
       withSource(sources.volumes, (volumes) => volumeField(item, volumes)),
       !volume && [
@@ -123,12 +155,18 @@ export function addVolume(item) {
           withSource(sources.pools, (pools) => poolField(pools, rootDisk(c.expanded_devices ?? {})[1]?.pool)),
         ),
         volumeSizeField(item.project, pool),
+        withSource(sources.volumes, (volumes) => keptVolumeField(item, volumes, { name, pool })),
       ],
+      isActive(c)
+        ? checkField("restart", "Restart the container to copy the directory's files into the empty volume")
+        : note("An empty volume gets the files of the directory."),
     ],
-    steps({ volume, directory = "", size, ...values }) {
+    steps({ volume, directory = "", size, restart, ...values }) {
       const [pool, name] = volume ? volume.split("/") : [values.pool, values.name?.trim()];
       if (!pool || !name) return [];
-      const attach = guarded(c, addDeviceStep(c, freeDeviceName(c, "data"), "disk", { pool, source: name, path: directory.trim() }));
+      const device = freeDeviceName(c, "data");
+      const disk = { pool, source: name, path: directory.trim() };
+      const attach = guarded(c, restart ? persistStep(c, device, disk) : addDeviceStep(c, device, "disk", disk));
       return volume ? [attach] : [createVolumeStep({ ...c, pool, name }, size), attach];
     },
   };

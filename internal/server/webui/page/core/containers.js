@@ -20,6 +20,12 @@ export const containerPage = (c, ...tab) => pageURL("containers", c.project, c.n
 /** @param {Identity} c */
 export const containerKey = (c) => `${c.project}/${c.name}`;
 
+/** @type {(text: string) => Identity} the container that a URL of the API names */
+export function containerAt(text) {
+  const url = new URL(text, location.origin);
+  return { project: url.searchParams.get("project") ?? "default", name: decodeURIComponent(url.pathname.split("/")[3]) };
+}
+
 /** @param {{project: string, instance: string}} object a replica or a step of a plan */
 export const instanceOf = ({ project, instance }) => ({ project, name: instance });
 

@@ -1,7 +1,7 @@
 // Runs the steps of an action, and records their progress and outcome.
 
 import { APIError, asAPIError, call, get, path } from "./api.js";
-import { containerKey } from "./containers.js";
+import { containerAt, containerKey } from "./containers.js";
 import { refreshAll, useResource } from "./resource.js";
 import { operations } from "./sources.js";
 import { Store, useStore } from "./store.js";
@@ -26,11 +26,7 @@ export const progressOf = (operation) =>
     .join("; ");
 
 /** @param {Operation} op */
-export const containersOf = (op) =>
-  (op.resources?.instances ?? []).map((text) => {
-    const url = new URL(text, location.origin);
-    return { project: url.searchParams.get("project") ?? "default", name: decodeURIComponent(url.pathname.split("/")[3]) };
-  });
+export const containersOf = (op) => (op.resources?.instances ?? []).map(containerAt);
 
 /**
  * shutdownOf returns the container that an operation is stopping or restarting, if any.

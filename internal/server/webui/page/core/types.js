@@ -64,7 +64,7 @@
  *   config: Config, used_by: string[] | null}} Network
  * @typedef {{protocol: string, listen_port: string, target_address: string, target_port: string, description: string}} ForwardPort
  * @typedef {{listen_address: string, description: string, location: string, announced_by?: string, config: Config,
- *   ports: ForwardPort[] | null}} Forward
+ *   ports: ForwardPort[] | null, target_instances?: Record<string, string>, dead_targets?: string[]}} Forward
  * @typedef {{action: string, state: string, source?: string, destination?: string, protocol?: string, source_port?: string,
  *   destination_port?: string, icmp_type?: string, icmp_code?: string, description?: string}} Rule
  * @typedef {{name: string, description: string, project: string, ingress: Rule[] | null, egress: Rule[] | null, config: Config,

@@ -1,14 +1,14 @@
 // The form that creates a container.
 
 import { defaultRetention, needsRepository, writable } from "../actions/backups.js";
-import { createSteps } from "../actions/create.js";
+import { chosenVolume, createSteps, keptVolumes, volumeKey } from "../actions/create.js";
 import { rootDisk } from "../actions/devices.js";
 import { imageFields, remoteChoices } from "../actions/image_source.js";
 import { nameField } from "../actions/naming.js";
 import { memberField } from "../actions/placement.js";
 import { publishFields, publishObstacle } from "../actions/ports.js";
 import { needsHolder } from "../actions/replicas.js";
-import { hasDiskQuota, volumeSizeField } from "../actions/volumes.js";
+import { attachable, hasDiskQuota, placeOf, volumeSizeField } from "../actions/volumes.js";
 import { needsQuorum } from "../core/cluster.js";
 import { containerPage, isTrue } from "../core/containers.js";
 import { qualified } from "../core/format.js";
@@ -27,9 +27,40 @@ import { card, grid, heading, loaded, notice } from "../widgets/parts.js";
 
 /** @import {Draft} from "../actions/create.js" */
 /** @import {Content} from "../core/html.js" */
-/** @import {Config, Image, Network, Pool, Project, Repository} from "../core/types.js" */
+/** @import {Config, Image, Network, Pool, Project, Repository, Volume} from "../core/types.js" */
 
-/** @typedef {{projects: Project[], images: Image[], pools: Pool[], networks: Network[], repositories: Repository[]}} Choices */
+/**
+ * @typedef {{projects: Project[], images: Image[], pools: Pool[], networks: Network[], repositories: Repository[],
+ *   volumes: Volume[]}} Choices
+ */
+
+/**
+ * keptField offers the volumes that a deleted container has left. The one that this form would have created is the default; if
+ * several members have that name, the user must choose.
+ * @type {(draft: Draft) => Content}
+ */
+function keptField(draft) {
+  const kept = keptVolumes(draft);
+  if (kept.length === 0) return null;
+  const likely = kept.filter((v) => /^-data(-\d+)?$/.test(v.name.slice(draft.container.name.length)));
+  /** @type {[string, string][]} */
+  const choices = kept.map((v) => [volumeKey(v), `Use ${v.name} ${placeOf(v)}`]);
+  choices.splice(likely.length > 0 ? choices.length : 0, 0, ["none", "Use none, and start without earlier data"]);
+  if (likely.length > 1) choices.unshift(["", "Choose"]);
+  const field = choiceField("kept", "Kept volume", choices, {
+    required: true,
+    defaultValue: likely.length === 1 ? volumeKey(likely[0]) : undefined,
+    help: "An earlier container of this name may have left it. The new one runs on the volume's member.",
+  });
+  return html`<div key=${choices.join()}>${field}</div>`; // other choices have another default
+}
+
+/** @type {(draft: Draft) => string} */
+function needsVolumesMember(draft) {
+  const kept = chosenVolume(draft);
+  const { target } = draft.values;
+  return kept && target && target !== kept.location ? `${kept.name} is on ${kept.location}. Choose that member, or another volume.` : "";
+}
 
 /** @type {(draft: Draft, project: Project, repositories: Repository[]) => Content[]} */
 const safetyFields = ({ values }, project, repositories) => [
@@ -45,7 +76,7 @@ const safetyFields = ({ values }, project, repositories) => [
 const orInherited = (inherited, names) => (inherited ? [["", `${inherited} (from the profile)`], ...names] : names);
 
 /** @param {Choices} choices */
-function Form({ projects, images, pools, networks, repositories }) {
+function Form({ projects, images, pools, networks, repositories, volumes }) {
   const { values, attributes } = useFormValues();
   const [isBusy, setBusy] = useState(false);
   const projectNames = projects.map((p) => p.name).toSorted((a, b) => Number(b === "default") - Number(a === "default"));
@@ -65,9 +96,11 @@ function Form({ projects, images, pools, networks, repositories }) {
   /** @type {Draft} */
   const draft = {
     values,
+    project,
     inherited,
     container: { project: project.name, name: values.name?.trim() || "NAME" },
     images: images.filter((image) => image.project === imageProject),
+    volumes: attachable(project, volumes),
     pool: values.pool || inheritedPool || "",
     network: networks.find((network) => network.name === (values.network || inheritedNetwork)),
   };
@@ -85,7 +118,9 @@ function Form({ projects, images, pools, networks, repositories }) {
   }
 
   const obstacle =
-    needsQuorum() || (pools.length > 0 ? "" : "There is no storage pool. An administrator creates one with: incus storage create");
+    needsQuorum() ||
+    needsVolumesMember(draft) ||
+    (pools.length > 0 ? "" : "There is no storage pool. An administrator creates one with: incus storage create");
   /** @type {(key: string, name: string) => Content} a project with a limit needs one on each container */
   const settingField = (key, name) =>
     keyField("instance", key, { name, inherited: config[key], required: key in project.config && !config[key] });
@@ -133,12 +168,14 @@ function Form({ projects, images, pools, networks, repositories }) {
       ),
       card(
         "Data and access",
+        keptField(draft),
         textField("directory", "Directory for a data volume", {
+          required: Boolean(chosenVolume(draft)),
           placeholder: "/var/lib/data",
           pattern: "\\s*/.+",
           help: "Its files get a volume of their own, which outlives an update or a rebuild.",
         }),
-        values.directory?.trim() && volumeSizeField(project, draft.pool),
+        values.directory?.trim() && !chosenVolume(draft) && volumeSizeField(project, draft.pool),
         !["docker", "registry"].includes(values.origin ?? "") &&
           textField("sshKey", "Public SSH key of root", {
             placeholder: "ssh-ed25519 AAAA…",
@@ -162,6 +199,7 @@ export function Create() {
     pools: useResource(sources.pools),
     networks: useResource(sources.networks),
     repositories: useResource(sources.repositories),
+    volumes: useResource(sources.volumes),
   };
   const all = Object.values(resources);
   const choices = Object.fromEntries(Object.entries(resources).map(([name, { value }]) => [name, value ?? []]));

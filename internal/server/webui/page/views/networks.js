@@ -2,7 +2,8 @@
 
 import { addForward, addPort, deleteForward, forwardWords, isOverlay, portKey, removePort } from "../actions/ports.js";
 import { isClustered } from "../core/cluster.js";
-import { incus } from "../core/format.js";
+import { containerAt } from "../core/containers.js";
+import { incus, qualified } from "../core/format.js";
 import { useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
 import * as sources from "../core/sources.js";
@@ -42,9 +43,16 @@ export const Networks = ({ segments }) =>
 /** @param {NetworkForward} f */
 export const forwardSegments = (f) => [f.network, f.listen_address, isClustered() ? f.location : ""].filter(Boolean);
 
+/** @type {(f: Forward, address: string) => string} the address, with its container if the server knows it */
+function targetText(f, address) {
+  if (f.dead_targets?.includes(address)) return `${address} (dead: no container)`;
+  const url = f.target_instances?.[address];
+  return url ? `${address} (${qualified(containerAt(url))})` : address;
+}
+
 /** @param {Forward} f */
 const portTexts = (f) =>
-  (f.ports ?? []).map((port) => `${portKey(port)} → ${port.target_address}, port ${port.target_port || port.listen_port}`);
+  (f.ports ?? []).map((port) => `${portKey(port)} → ${targetText(f, port.target_address)}, port ${port.target_port || port.listen_port}`);
 
 /** @param {NetworkForward} forward */
 const portTable = (forward) =>
@@ -56,7 +64,7 @@ const portTable = (forward) =>
     empty: "The forward has no ports.",
     columns: [
       { name: "Port", value: portKey },
-      { name: "Target", value: (port) => port.target_address },
+      { name: "Target", value: (port) => targetText(forward, port.target_address) },
       { name: "Target port", value: (port) => port.target_port || port.listen_port },
       descriptionColumn,
       { name: "Actions", kind: "actions", cell: (port) => actionButton(removePort(forward, port)) },
@@ -77,7 +85,7 @@ export function Forwards({ segments }) {
       columns: [
         { name: "Network", value: (f) => f.network, cell: (f) => link(pageURL("networks", f.network), f.network) },
         { name: "Ports", kind: "text", value: (f) => portTexts(f).join(" "), cell: (f) => lines(portTexts(f)) },
-        { name: "Default target", value: (f) => f.config.target_address ?? "" },
+        { name: "Default target", value: (f) => targetText(f, f.config.target_address ?? "") },
         isClustered() && {
           name: "Member",
           value: (f) => f.location || f.announced_by || "",

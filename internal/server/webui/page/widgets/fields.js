@@ -42,7 +42,7 @@ export function choiceField(name, label, choices, { help, required, defaultValue
   return labelled(label, html`<select key=${name} name=${name} required=${required}>${options}</select>`, help);
 }
 
-/** @type {(name: string, label: string, options?: {defaultChecked?: boolean, obstacle?: string}) => Content} */
+/** @type {(name: string, label: string, options?: {defaultChecked?: boolean, required?: boolean, obstacle?: string}) => Content} */
 export const checkField = (name, label, { obstacle, ...attributes } = {}) =>
   html`<label class="check">
     <input key=${name} type="checkbox" name=${name} disabled=${Boolean(obstacle)} ...${attributes} />

@@ -1,0 +1,39 @@
+package web
+
+import (
+	"testing"
+
+	"incusd/test/internal/servers"
+)
+
+//test:long
+func TestFormsNeitherHideNorIgnoreData(t *testing.T) {
+	servers.Need(t, "nft", "dnsmasq")
+	s := newCluster(t, 2, 2)[0]
+	s.Incus("launch", "tiny", "app", "--target", "m2")
+	s.Incus("exec", "app", "--", "sh", "-c", "busybox mkdir /data; echo kept >/data/rows")
+	b := administrator(s)
+	b.visit("containers/default/app/configuration")
+	b.begin("Add a volume to app", "directory=/data")
+	b.isRefused("would hide the files")
+	b.fill("restart")
+	b.confirm("Add a volume to app")
+	want(s, "kept", "storage volume file pull local app-data/rows -")
+	s.Incus("delete", "--force", "app")
+
+	b.visit("create")
+	b.fill("name=app", "directory=/data", "target:m1")
+	b.sees(".notice", "app-data is on m2")
+	b.fill("kept:none")
+	b.sees(".command pre", "volume create local app-data-2")
+	b.fill("kept:local/app-data/m2", "target:")
+	b.confirm("Create app")
+	want(s, "m2", "list app -f csv -c L")
+	want(s, "kept", "exec app cat /data/rows")
+
+	s.Incus("delete", "--force", "app")
+	s.Incus("launch", "tiny", "app", "--target", "m1")
+	b.visit("containers/default/app/configuration")
+	b.begin("Add a volume to app", "directory=/data")
+	b.sees("dialog .notice", "unused volume app-data in local on m2")
+}
