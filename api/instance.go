@@ -20,6 +20,8 @@ type InstancePut struct {
 	Restore string `json:"restore,omitempty" yaml:"restore,omitempty"`
 	// DiskOnly restores the root disk, and keeps the configuration.
 	DiskOnly bool `json:"disk_only,omitempty" yaml:"disk_only,omitempty"`
+	// OverwriteShared lets a restore replace the content of attached volumes that other instances write to. Incus does not have it.
+	OverwriteShared bool `json:"overwrite_shared,omitempty" yaml:"overwrite_shared,omitempty"`
 }
 
 // Instance is a container: GET /1.0/instances/NAME.
@@ -90,6 +92,12 @@ type InstanceSource struct {
 	Refresh bool `json:"refresh,omitempty" yaml:"refresh,omitempty"`
 	// RefreshExcludeOlder skips the snapshots that are older than the copy's newest.
 	RefreshExcludeOlder bool `json:"refresh_exclude_older,omitempty" yaml:"refresh_exclude_older,omitempty"`
+	// SharedDisks names the disk devices of a copy that mount their volumes as they are, even if other instances use those. The other
+	// writable disks that a new copy has from its source get copies of their volumes; see VolumeOfCopy. Incus does not have this field.
+	SharedDisks []string `json:"shared_disks,omitempty" yaml:"shared_disks,omitempty"`
+	// RefreshDisks names the disk devices of an existing copy whose volumes a refresh replaces by those of the source's devices of the
+	// same names. Incus does not have this field.
+	RefreshDisks []string `json:"refresh_disks,omitempty" yaml:"refresh_disks,omitempty"`
 }
 
 // InstancePost renames an instance or, with Migration, moves it. The parameter target names the member or @group that it

@@ -132,6 +132,8 @@ type Store interface {
 	Writable(ctx context.Context) error
 	// RoundTrip is the longest round trip between members that has been measured lately.
 	RoundTrip() time.Duration
+	// BuildKnows returns the newest command version of a member's build; 0 if this member has not heard it.
+	BuildKnows(id string) int
 	// Leadership returns the leader's ID, or "", and for how long this member has been the leader.
 	Leadership() (leader string, ledFor time.Duration)
 	// Local is this member's own view, which may be stale. It is empty before the store is open.

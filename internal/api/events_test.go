@@ -257,6 +257,8 @@ func (s *swappingStore) Local() *raftstore.View   { return s.Load().Local() }
 func (s *swappingStore) Excluded() *api.Error     { return s.Load().Excluded() }
 func (s *swappingStore) RoundTrip() time.Duration { return 0 }
 
+func (s *swappingStore) BuildKnows(string) int { return 0 }
+
 func (s *swappingStore) Leadership() (string, time.Duration) { return s.ID(), 0 }
 func (s *swappingStore) Writable(ctx context.Context) error {
 	return s.Load().Writable(ctx)

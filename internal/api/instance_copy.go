@@ -5,6 +5,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,7 +34,7 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 	launch := launchOf(view, project, post, from)
 	m, err := s.placeLaunch(c, view, launch)
 	if err != nil || m != nil {
-		return s.forward(c, m), err
+		return s.forwardCopy(c, m, from, post, err)
 	}
 	post.Name = launch.Instance.Name
 	warnAboutInstance(c, view, project, instances.Show(view.View, from, nil).InstancePut, post.InstancePut)
@@ -51,13 +52,30 @@ func (s *Server) instanceCopy(c *call, view *raftstore.View, project string, pos
 // instanceRefresh copies an instance over an existing one, whose owner handles the request.
 func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.Instance, post api.InstancesPost) (reply, error) {
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
-		return s.forward(c, m), err
+		return s.forwardCopy(c, m, from, post, err)
 	}
 	task, err := s.cfg.Instances.PrepareRefresh(from, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
 	return s.runTransfer(c, "Creating instance", s.queuedCopy(i.Project, task), i, from)
+}
+
+// forwardCopy forwards a copy or a refresh to a member, unless err is set, or the member might let the copy write to its source's volumes.
+func (s *Server) forwardCopy(c *call, m *state.Member, from *state.Instance, post api.InstancesPost, err error) (reply, error) {
+	if err != nil || m.Has(state.FeatureCopiedVolumes) || s.cfg.Store.BuildKnows(m.ID) >= int(state.FeatureCopiedVolumes) {
+		return s.forward(c, m), err
+	}
+	for name, disk := range from.Devices {
+		if requested, ok := post.Devices[name]; ok {
+			disk = requested
+		}
+		if state.IsWritableVolumeDevice(disk) && !slices.Contains(post.Source.SharedDisks, name) {
+			return reply{}, api.Errorf(api.UpgradeUnfinished, "The member %q may run a release that shares the volumes of a copy", m.Name).
+				WithHint("finish the upgrade, run the command on that member once it is upgraded, or add --share-volumes")
+		}
+	}
+	return s.forward(c, m), nil
 }
 
 // copySource returns the source instance of a copy into a project. For a snapshot, the instance has that one's settings.

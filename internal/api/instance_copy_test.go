@@ -92,3 +92,5 @@ func TestCopyObeysTheRulesOfItsTargetProject(t *testing.T) {
 		}
 	}
 }
+
+func (f *fakeStore) BuildKnows(string) int { return 0 }

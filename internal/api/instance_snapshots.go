@@ -140,7 +140,7 @@ func (s *Server) instanceRestore(c *call, view *raftstore.View, i *state.Instanc
 	if err := c.ifMatch(instanceTag(instances.Show(view.View, i, nil))); err != nil {
 		return reply{}, err
 	}
-	task, err := s.cfg.Instances.Snapshots.PrepareRestore(view.View, i, put, c.caller.requestor())
+	task, err := s.cfg.Instances.Snapshots.PrepareRestore(c.Context(), view.View, i, put, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}

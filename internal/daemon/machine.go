@@ -67,7 +67,7 @@ func (d *Daemon) openMachine() {
 		Env: d.env, Runtime: d.host.Runtime, Volumes: d.host.Volumes, Images: d.images, NICs: d.host.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
 		Records: d.local, Leases: d.failover, Proxies: d.host.Proxies, GuestDir: d.host.GuestDir, Architecture: hardware.Architecture(),
-		Refills: d.refills, LocalVolume: d.entities.LocalVolume, ACLs: d.acls, Publish: d.publishEverywhere,
+		Refills: d.refills, Entities: d.entities, LocalVolume: d.entities.LocalVolume, ACLs: d.acls, Publish: d.publishEverywhere,
 	})
 	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{

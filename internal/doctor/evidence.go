@@ -25,6 +25,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	e.Clustered = view.Cluster().Enabled
 	e.Tenants = tenantsOf(view.View)
+	e.SharedVolumes = sharedVolumesOf(view.View)
 	e.Elections = electionsOf(view.View)
 	if r, ok := view.Rollout(); ok {
 		e.Rollout = findings.Rollout{Action: r.Action, Status: r.Status, Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held}

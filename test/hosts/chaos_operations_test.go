@@ -234,7 +234,7 @@ func (u *user) copy(db *database) {
 	name := u.newName("copy")
 	args := []string{"copy", db.name, name, "--target", pick(u.rng, u.servers).name, "-c", "replication.failover=manual"}
 	for device, config := range u.instance(db).Devices {
-		if config["source"] != "" { // replicated instances cannot share a volume
+		if config["source"] != "" { // the copies of the volumes would outlast the instance
 			args = append(args, "-d", device+",type=none")
 		}
 	}

@@ -194,6 +194,14 @@ func (c *Current) RoundTrip() time.Duration {
 	return 0
 }
 
+// BuildKnows is raftstore.Store.BuildKnows; 0 before the store is open.
+func (c *Current) BuildKnows(id string) int {
+	if s := c.store.Load(); s != nil {
+		return s.BuildKnows(id)
+	}
+	return 0
+}
+
 // Leadership returns the leader's ID, and for how long this member has led; see raftstore.Store.Leadership.
 func (c *Current) Leadership() (leader string, ledFor time.Duration) {
 	if s := c.store.Load(); s != nil {

@@ -201,7 +201,7 @@ func TestPartsOfASnapshotFollowItAndTheirVolumes(t *testing.T) {
 		fixture.Must(t, c.power("c1", "start"))
 		c.require("then", 4)
 
-		c.MustRun("POST", "", api.InstancesPost{Name: "copy", Source: api.InstanceSource{Type: "copy", Source: "c1"}})
+		c.MustRun("POST", "", copyOf("copy"))
 		c.MustRun("DELETE", "/copy/snapshots/good", nil)
 		c.require("then", 4)
 
@@ -220,12 +220,15 @@ func TestOtherUsersOfAVolumeAreFrozenAndKeptFromItsRestore(t *testing.T) {
 		go func() { done <- c.Run("POST", "/c2/snapshots-with-volumes", api.InstanceSnapshotsPost{}) }()
 		fixture.Must(t, errors.Join(c.snapshot("all"), <-done))
 		c.write("now")
-		fixture.RequireMentions(t, c.restore("all"), `"data"`, "used by running instances")
+		overwrite := func() error { return c.Run("PUT", "/c1", api.InstancePut{Restore: "all", OverwriteShared: true}) }
+		fixture.RequireMentions(t, overwrite(), `"data"`, "used by running instances")
 		c.require("now", 6)
 
 		fixture.Must(t, c.power("c2", "stop"))
+		fixture.RequireMentions(t, c.restore("all"), `roll back the volume "data"`, `"c2"`)
+		c.require("now", 6)
 		trap.Armed.Store(true)
-		go func() { done <- c.restore("all") }()
+		go func() { done <- overwrite() }()
 		<-trap.Caught
 		if running := c.Owner.Containers.Running(); len(running) != 1 {
 			t.Errorf("while the volumes are filled, %v run", running)

@@ -48,6 +48,7 @@ const (
 	EntityPending     Code = "entity_pending"
 	PoolFailed        Code = "pool_failed"
 	NoData            Code = "no_data"
+	VolumeShared      Code = "volume_shared"
 	UnknownData       Code = "unknown_data"
 	ReplicaDegraded   Code = "replica_degraded"
 	DivergedCopy      Code = "diverged_copy"
@@ -106,7 +107,7 @@ func Codes() []Code {
 		Partition, ClockSkew, VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag,
 		CertExpired, CertNotYetValid, CertExpires, TooFewVoters, NoFaultTolerance, Fenced, Copied, SplitBrain, Removed, NotReturned,
 		MemberStranded,
-		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData,
+		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData, VolumeShared,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,

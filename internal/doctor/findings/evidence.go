@@ -29,6 +29,8 @@ type Evidence struct {
 	Elections    Elections
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
+	// SharedVolumes has the custom volumes that several instances may write to.
+	SharedVolumes []SharedVolume
 	// Backups and BackupRepositories have the messages of the open warnings about them.
 	Backups, BackupRepositories []string
 	// Unscheduled has the instances and volumes that are neither backed up by a schedule nor excluded, once there is a repository.

@@ -86,23 +86,38 @@ func (m *Manager) CreateSnapshots(ctx context.Context, sources []CaptureSource, 
 
 // CopyVolume is CloneVolume for a source that may be in use, which it captures as Capture does.
 func (m *Manager) CopyVolume(ctx context.Context, from CaptureSource, to Volume, freeze Freezer) error {
-	if err := cmp.Or(to.validate(), requireSameContent(from.Volume, to)); err != nil {
-		return err
+	return m.CopyVolumes(ctx, []CaptureSource{from}, []Volume{to}, freeze)
+}
+
+// CopyVolumes is CopyVolume for several sources at one moment. Each is copied to the volume at its position in to, in its own pool.
+// The first copy is completed last. After an error, the others may be complete.
+func (m *Manager) CopyVolumes(ctx context.Context, from []CaptureSource, to []Volume, freeze Freezer) error {
+	for n := range from {
+		if err := cmp.Or(to[n].validate(), requireSameContent(from[n].Volume, to[n])); err != nil {
+			return err
+		}
 	}
-	g, err := m.openGroup(ctx, []CaptureSource{from})
+	g, err := m.openGroup(ctx, from)
 	if err != nil {
 		return err
 	}
 	defer g.close()
-	if !m.NeedsFreeze(from.Pool, from.Volume) {
+	if len(from) == 1 && !m.NeedsFreeze(from[0].Pool, from[0].Volume) {
 		freeze = nil
 	}
-	c := g.captures[0]
-	defer m.volumes.Lock(volumeLockKey(c.pool, to))() // out of order, but no holder of the source's lock waits for a new volume
-	return withReason(m.create(ctx, c.driver, c.pool, to, func(staging Volume) error {
-		c.to, c.durable = staging, true
-		return g.take(ctx, freeze)
-	}))
+	var createFrom func(n int) error
+	createFrom = func(n int) error {
+		if n == len(to) {
+			return g.take(ctx, freeze)
+		}
+		c := g.captures[n]
+		defer m.volumes.Lock(volumeLockKey(c.pool, to[n]))() // out of order, but no holder of a source's lock waits for a new volume
+		return m.create(ctx, c.driver, c.pool, to[n], func(staging Volume) error {
+			c.to, c.durable = staging, true
+			return createFrom(n + 1)
+		})
+	}
+	return withReason(createFrom(0))
 }
 
 // A capture is a snapshot or a copy of a volume that is being taken. to has its staging name.
@@ -245,7 +260,7 @@ func (m *Manager) completeCapture(ctx context.Context, c *capture) error {
 	return syncAfter(ctx, c.driver, c.pool, err)
 }
 
-// A captureGroup is one call of Capture, CreateSnapshots or CopyVolume.
+// A captureGroup is one call of Capture, CreateSnapshots or CopyVolumes.
 type captureGroup struct {
 	*Manager
 	captures []*capture

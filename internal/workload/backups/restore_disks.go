@@ -167,7 +167,7 @@ func (r *instanceRestore) addNewVolume(ctx context.Context, view *raftstore.View
 		at.Pool = cmp.Or(r.post.Pool, r.lastPool(ctx, view.View, from.ID, from.Pool))
 	}
 	if r.post.Copy {
-		at.Name = r.archive.Instance.Name + "-" + from.Name
+		at.Name = api.VolumeOfCopy(r.archive.Instance.Name, from.Name)
 	}
 	at = r.avoidNamesakes(ctx, view.View, from, at, r.planned)
 	r.planned = append(r.planned, at)

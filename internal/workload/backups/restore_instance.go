@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -68,7 +69,7 @@ func (r *restore) planInstance(ctx context.Context, view *raftstore.View) (strin
 	}
 	write := plan.refill
 	if !view.LacksData(existing.ID) {
-		write = plan.replace
+		write = func(view *state.View) (step, error) { return plan.replace(ctx, view) }
 	}
 	run, err := write(view.View)
 	return url, runAll(append([]step{run, r.recordOverwrite(existing.ID, r.backup.SubjectID)}, plan.last...)), err
@@ -143,8 +144,12 @@ func (r *instanceRestore) root(bound *state.View) storage.Creator {
 // create plans a new instance. It is started if it ran, has all its disks, and is no copy.
 func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (step, error) {
 	ran := r.index.Running
-	if loss, ok := view.LossFor(r.caller.Project, r.backup.SubjectID); ok && loss.Instance != nil {
+	loss, isLost := view.LossFor(r.caller.Project, r.backup.SubjectID)
+	if isLost && loss.Instance != nil {
 		ran = loss.Instance.Running
+	}
+	if !r.post.Copy && (isLost || isAfterState(view.View, r.backup)) { // instances that were lost together share their volumes again
+		r.archive.SharedDisks = slices.Collect(maps.Keys(r.disks))
 	}
 	draft := func(ctx context.Context, view *raftstore.View) (*instances.Import, error) {
 		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, r.bind(view.View))
@@ -203,21 +208,30 @@ func (r *instanceRestore) refill(view *state.View) (step, error) {
 }
 
 // replace plans the replacement of an instance's data and, unless the request says otherwise, of its settings.
-func (r *instanceRestore) replace(view *state.View) (step, error) {
-	if _, err := r.settings(view, r.existing, r.bind(view)); err != nil {
+func (r *instanceRestore) replace(ctx context.Context, view *state.View) (step, error) {
+	with, err := r.replacement(view)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.cfg.Instances.CheckReplace(ctx, view, r.existing, with); err != nil {
 		return nil, err
 	}
 	return r.afterVolumes(func(ctx context.Context, view *raftstore.View) error {
-		settings, err := r.settings(view.View, r.existing, r.bind(view.View))
+		with, err := r.replacement(view.View)
 		if err != nil {
 			return err
 		}
-		source := fmt.Sprintf("backup %.8s", r.backup.ID)
-		replacement := instances.Replacement{
-			Source: source, Settings: settings, DiskOnly: r.post.DiskOnly, Root: r.root(view.View), Volumes: r.replaced,
-		}
-		return r.cfg.Instances.Replace(ctx, r.existing.ID, replacement, r.caller.Requestor)
+		return r.cfg.Instances.Replace(ctx, r.existing.ID, with, r.caller.Requestor)
 	}), nil
+}
+
+// replacement returns the content of the backup for the existing instance, with the names that the volumes have in a view.
+func (r *instanceRestore) replacement(view *state.View) (instances.Replacement, error) {
+	settings, err := r.settings(view, r.existing, r.bind(view))
+	return instances.Replacement{
+		Source: fmt.Sprintf("backup %.8s", r.backup.ID), Settings: settings, DiskOnly: r.post.DiskOnly, Root: r.root(view),
+		Volumes: r.replaced, OverwriteShared: r.post.Overwrite != "",
+	}, err
 }
 
 // settings returns the settings in an archive as those of a snapshot of i. With DiskOnly, they need not be valid here.

@@ -18,6 +18,7 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
@@ -74,7 +75,7 @@ type Volumes interface {
 	ReadVolume(ctx context.Context, p storage.Pool, v storage.Volume, release func(), read func(path string) error) error
 	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
 	CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error
-	CopyVolume(ctx context.Context, from storage.CaptureSource, to storage.Volume, freeze storage.Freezer) error
+	CopyVolumes(ctx context.Context, from []storage.CaptureSource, to []storage.Volume, freeze storage.Freezer) error
 	SwapVolume(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
 	DeleteSpare(ctx context.Context, p storage.Pool, v storage.Volume, spareName string) error
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
@@ -131,6 +132,7 @@ type Config struct {
 	controller.Env
 	Runtime    Runtime
 	Volumes    Volumes
+	Entities   *entities.Service
 	Snapshots  *snapshots.Service
 	Refills    *refill.Service
 	Departures Departures

@@ -2,16 +2,20 @@ package instances
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/transferconn"
 )
 
 // PrepareCopy prepares a new instance on this member as a copy of source, which any member may own. If snap is not nil, source
-// is snap.Of its parent, and that snapshot is copied. PrepareCopy gives the same guarantees as PrepareCreate.
+// is snap.Of its parent, and that snapshot is copied. PrepareCopy gives the same guarantees as PrepareCreate, also for the copy's
+// custom volumes; see planVolumes. It adds its warnings to ctx.
 func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
 	if post.Name == "" {
 		post.Name = RandomName(view.View, project)
@@ -27,12 +31,26 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 	if err != nil {
 		return "", nil, err
 	}
-	return i.Name, func(ctx context.Context, progress Progress) error {
-		snapshot := ""
-		if snap != nil {
-			snapshot = snap.ID
+	volumes, err := s.planVolumes(ctx, view, source, snap, i, post.Source.SharedDisks, by)
+	if err != nil {
+		return "", nil, err
+	}
+	for _, disk := range slices.Sorted(maps.Keys(post.Devices)) {
+		// After a refresh, clients apply the devices of their request, which would attach the source's volume.
+		if device := post.Devices[disk]; post.Source.Refresh && state.IsVolumeDevice(device) && !namesSameVolume(device, i.Devices[disk]) {
+			return "", nil, api.Errorf(api.BadRequest, "A refresh cannot create the volume for the disk %.80q of a new copy", disk).
+				WithHint("create the copy without --refresh, or omit the disk with -d %s,type=none", disk)
 		}
-		from, err := s.openSource(ctx, source.ID, snapshot, post.Source.AllowInconsistent)
+	}
+	request := transferconn.CopyRequest{AllowInconsistent: post.Source.AllowInconsistent}
+	if snap != nil {
+		request.Snapshot = snap.ID
+	}
+	for _, v := range volumes {
+		request.Volumes = append(request.Volumes, v.from)
+	}
+	return i.Name, func(ctx context.Context, progress Progress) error {
+		from, err := s.openSource(ctx, source.ID, request)
 		if err != nil {
 			return err
 		}
@@ -41,14 +59,15 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 		if withSnapshots {
 			originals = from.view.Snapshots(source.ID)
 		}
-		return s.create(ctx, state.InstanceCreate{Instance: *i}, post.Start, by, func(i *state.Instance) error {
+		return s.createWithVolumes(ctx, i, volumes, post.Start, by, func(ctx context.Context, targets []storage.Target) error {
 			root, err := s.rootVolume(from.view, i)
 			if err != nil {
 				return err
 			}
 			parent := state.Subject{ID: i.ID, Pool: root.pool.Name}
 			return s.cfg.Snapshots.CopyInitial(ctx, parent, originals, snapshotCopier(from.view, i, root), nil, func(ids map[string]string) ([]string, error) {
-				round, err := from.copyTo(ctx, storage.Target{Pool: root.pool, Volume: root.volume, Snapshots: ids}, progress.Under(progressCopy))
+				all := append([]storage.Target{{Pool: root.pool, Volume: root.volume, Snapshots: ids}}, targets...)
+				round, err := from.copyTo(ctx, all, progress.Under(progressCopy))
 				return round.Missing, err
 			})
 		})

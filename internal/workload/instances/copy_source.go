@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/host/storage"
@@ -20,7 +21,10 @@ type copySource struct {
 	row  *state.Instance
 	// snapshot is the ID of the snapshot to copy instead of the instance, if any.
 	snapshot string
-	// lock is nil if a snapshot is copied, or another member owns the instance.
+	// volumes are copied together with the root volume. group has locked them, unless another member owns the instance.
+	volumes []transferconn.CopiedVolume
+	group   *volumeGroup
+	// lock is nil if a snapshot is copied without volumes, or another member owns the instance.
 	lock              *readLock
 	unpin             func()
 	allowInconsistent bool
@@ -28,11 +32,15 @@ type copySource struct {
 	verifiesAll bool
 }
 
-// openSource returns the source of a copy. It pins its snapshots, and takes its read lock if this member is to read its root
-// volume.
-func (s *Service) openSource(ctx context.Context, id, snapshot string, allowInconsistent bool) (c *copySource, err error) {
-	c = &copySource{host: s.host, snapshot: snapshot, unpin: s.cfg.Snapshots.Pin(id), allowInconsistent: allowInconsistent}
-	if c.view, c.row, err = s.find(ctx, id); err == nil && c.isLocal() && snapshot == "" {
+// openSource returns the source of a copy. It pins its snapshots, and takes its read lock if this member is to read a volume that
+// may be in use.
+func (s *Service) openSource(ctx context.Context, id string, req transferconn.CopyRequest) (c *copySource, err error) {
+	snapshot := req.Snapshot
+	c = &copySource{
+		host: s.host, snapshot: snapshot, volumes: req.Volumes, unpin: s.cfg.Snapshots.Pin(id),
+		allowInconsistent: req.AllowInconsistent, verifiesAll: req.Verify,
+	}
+	if c.view, c.row, err = s.find(ctx, id); err == nil && c.isLocal() && (snapshot == "" || len(c.volumes) > 0) {
 		if c.lock, err = s.runners.readLock(ctx, id); err == nil {
 			c.view, c.row, err = s.findOwned(ctx, id) // a rebuild may have ended before the lock was taken
 		}
@@ -45,6 +53,9 @@ func (s *Service) openSource(ctx context.Context, id, snapshot string, allowInco
 			err = api.Errorf(api.NotFound, "Instance snapshot not found")
 		}
 	}
+	if err == nil && c.lock != nil {
+		err = c.openGroup(ctx)
+	}
 	if err != nil {
 		c.close()
 		return nil, err
@@ -52,9 +63,33 @@ func (s *Service) openSource(ctx context.Context, id, snapshot string, allowInco
 	return c, nil
 }
 
+// openGroup locks the custom volumes, and pins their snapshots.
+func (c *copySource) openGroup(ctx context.Context) (err error) {
+	if c.group, err = c.lock.openGroup(ctx, c.view, c.row, noVolumes, opCopy); err != nil {
+		return err
+	}
+	for _, volume := range c.volumes {
+		row, err := c.view.VolumeBeside(c.row, volume.ID)
+		if err != nil {
+			return err
+		}
+		if err := c.group.add(ctx, row); err != nil {
+			return err
+		}
+		if volume.Snapshot == "" {
+			continue
+		}
+		c.group.unlocks = append(c.group.unlocks, c.cfg.Snapshots.Pin(row.ID))
+		if snap, ok := c.cfg.Store.Local().Snapshot(volume.Snapshot); !ok || snap.Parent != row.ID || snap.Phase != state.SnapshotCreated {
+			return api.Errorf(api.Conflict, "The snapshot of the volume %q was deleted meanwhile", row.Name).WithHint("try again")
+		}
+	}
+	return nil
+}
+
 // openOwnSource is openSource for an instance that this member must own.
-func (s *Service) openOwnSource(ctx context.Context, id, snapshot string, allowInconsistent bool) (*copySource, error) {
-	c, err := s.openSource(ctx, id, snapshot, allowInconsistent)
+func (s *Service) openOwnSource(ctx context.Context, id string, req transferconn.CopyRequest) (*copySource, error) {
+	c, err := s.openSource(ctx, id, req)
 	if err == nil && !c.isLocal() {
 		c.close()
 		return nil, api.Errorf(api.Unavailable, "This member does not own the instance").WithHint("retry")
@@ -74,6 +109,10 @@ func (c *copySource) release() {
 func (c *copySource) close() {
 	c.release()
 	c.unpin()
+	if c.group != nil {
+		c.group.close()
+		c.group = nil
+	}
 }
 
 // Serve is the sending end of a copy of an instance of this member or of its snapshot.
@@ -85,13 +124,12 @@ func (s *Service) Serve(ctx context.Context, conn io.ReadWriteCloser, id string,
 		return err
 	}
 	defer func() { err = end(err) }()
-	from, err := s.openOwnSource(ctx, id, req.Snapshot, req.AllowInconsistent)
+	from, err := s.openOwnSource(ctx, id, req)
 	if err != nil {
 		storage.Refuse(conn, err)
 		return err
 	}
 	defer from.close()
-	from.verifiesAll = req.Verify
 	return from.send(ctx, conn, withSnapshots, progress)
 }
 
@@ -103,6 +141,24 @@ func (c *copySource) source() (storage.Source, error) {
 		source.Volume, source.Name = storage.SnapshotVolume(snap.ID), source.Name+"/"+snap.Name
 	}
 	return source, err
+}
+
+// volumeSource returns the nth custom volume to copy from a local instance.
+func (c *copySource) volumeSource(n int) storage.Source {
+	from := c.group.sources[n+1]
+	if id := c.volumes[n].Snapshot; id != "" {
+		from.Volume = from.Volume.Snapshot(id)
+	}
+	return storage.Source{Pool: from.Pool, Volume: from.Volume, Name: c.group.volumes[n].Name}
+}
+
+// freezer returns the storage.Freezer of a local source that has a group; nil if nothing is to be frozen.
+func (c *copySource) freezer() storage.Freezer {
+	isInUse := func(v transferconn.CopiedVolume) bool { return v.Snapshot == "" }
+	if c.allowInconsistent || c.snapshot != "" && !slices.ContainsFunc(c.volumes, isInUse) {
+		return nil
+	}
+	return c.group.freezer()
 }
 
 func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnapshots bool, progress func(string)) error {
@@ -123,7 +179,12 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 		return err
 	}
 	out.Idle = c.verifiesAll && !c.allowInconsistent && status == api.Stopped // a later change would be lost, so none is excused
-	if status != api.Stopped {
+	for n := range c.volumes {
+		out.Sources = append(out.Sources, c.volumeSource(n))
+	}
+	if len(c.volumes) > 0 {
+		out.Freeze = c.freezer()
+	} else if status != api.Stopped {
 		out.Freeze = func(ctx context.Context) (thaw func(), err error) {
 			return c.lock.thaw, c.lock.quiesce(ctx, source.Pool, source.Volume)
 		}
@@ -132,13 +193,14 @@ func (c *copySource) send(ctx context.Context, conn io.ReadWriteCloser, withSnap
 	return err
 }
 
-// copyTo creates a target from the source, and closes the source. Round.Missing has only snapshots that were deleted meanwhile.
-func (c *copySource) copyTo(ctx context.Context, target storage.Target, progress func(string)) (round storage.Round, err error) {
+// copyTo creates the targets, which are those of the root volume and then of c.volumes, and closes the source. Round.Missing has only
+// snapshots that were deleted meanwhile.
+func (c *copySource) copyTo(ctx context.Context, targets []storage.Target, progress func(string)) (round storage.Round, err error) {
 	defer c.close()
-	if len(target.Snapshots) == 0 && c.snapshot == "" {
+	if len(targets[0].Snapshots) == 0 && c.snapshot == "" {
 		c.unpin()
 	}
-	round, err = c.transfer(ctx, target, progress)
+	round, err = c.transfer(ctx, targets, progress)
 	if snap, ok := c.view.Snapshot(c.snapshot); ok && c.isLocal() {
 		err = c.cfg.Snapshots.Explain(ctx, snap, err)
 	}
@@ -154,21 +216,28 @@ func (c *copySource) copyTo(ctx context.Context, target storage.Target, progress
 	return round, nil
 }
 
-func (c *copySource) transfer(ctx context.Context, target storage.Target, progress func(string)) (round storage.Round, err error) {
+func (c *copySource) transfer(ctx context.Context, targets []storage.Target, progress func(string)) (round storage.Round, err error) {
 	receive := func(ctx context.Context, conn io.ReadWriteCloser) (err error) {
-		round, err = c.cfg.Volumes.Receive(ctx, conn, storage.Incoming{Targets: []storage.Target{target}, Progress: progress})
+		round, err = c.cfg.Volumes.Receive(ctx, conn, storage.Incoming{Targets: targets, Progress: progress})
 		return err
 	}
 	if !c.isLocal() {
-		err = c.pull(ctx, target, progress, receive)
+		err = c.pull(ctx, targets[0], progress, receive)
 		return round, err
 	}
 	source, err := c.source()
 	if err != nil {
 		return round, err
 	}
-	if source.Pool.Name == target.Pool.Name {
-		return c.clone(ctx, source, target)
+	sources, canClone := []storage.Source{source}, source.Pool.Name == targets[0].Pool.Name
+	for n, target := range targets[1:] {
+		const fileSystem = "block.filesystem" // a clone has that of its source
+		from := c.group.sources[n+1]
+		canClone = canClone && from.Pool.Name == target.Pool.Name && from.Volume.Config[fileSystem] == target.Volume.Config[fileSystem]
+		sources = append(sources, c.volumeSource(n))
+	}
+	if canClone {
+		return c.clone(ctx, sources, targets)
 	}
 	err = transferconn.Local(ctx, func(ctx context.Context, conn io.ReadWriteCloser) error { return c.send(ctx, conn, true, nil) }, receive)
 	return round, err
@@ -185,50 +254,67 @@ func (c *copySource) pull(ctx context.Context, target storage.Target, progress f
 			return c.cfg.Volumes.ReceiveVolume(ctx, target.Pool, target.Volume, transferconn.ProgressReader(stream, c.row.Name, progress))
 		})
 	}
-	request := transferconn.CopyRequest{Snapshot: c.snapshot, AllowInconsistent: c.allowInconsistent}
+	request := transferconn.CopyRequest{Snapshot: c.snapshot, AllowInconsistent: c.allowInconsistent, Volumes: c.volumes}
 	conn, err := transferconn.Dial(ctx, c.cfg.Peer(owner), owner, transferconn.InstancePath+c.row.ID, request)
 	if err != nil {
 		return err
 	}
-	return receive(ctx, conn)
+	err = receive(ctx, conn)
+	if err != nil && len(c.volumes) > 0 && !owner.Has(state.FeatureCopiedVolumes) && api.AsError(err).Hint == "" {
+		return api.AsError(err).WithHint("to send the volumes with the instance, the member %s needs release 0.6.0", owner.Name)
+	}
+	return err
 }
 
-// clone copies a source within its pool. The root volume comes first, because that releases the instance.
-func (c *copySource) clone(ctx context.Context, source storage.Source, target storage.Target) (round storage.Round, err error) {
-	if c.snapshot != "" {
-		return round, c.cfg.Volumes.CloneVolume(ctx, target.Pool, source.Volume, target.Volume)
-	}
-	err = c.copyRoot(ctx, target.Volume)
+// clone copies sources within their pools. The snapshots come last, because they need no lock on the instance.
+func (c *copySource) clone(ctx context.Context, sources []storage.Source, targets []storage.Target) (round storage.Round, err error) {
+	err = c.cloneInUse(ctx, sources, targets)
 	c.release()
-	for from, to := range target.Snapshots {
-		if err != nil {
-			break
+	if err != nil {
+		return round, err
+	}
+	for n, source := range sources {
+		if source.Volume.Kind != storage.KindSnapshot {
+			continue
 		}
-		if err = c.cfg.Volumes.CloneVolume(ctx, target.Pool, storage.SnapshotVolume(from), target.Volume.Snapshot(to)); errors.Is(err, api.NotFound) {
-			round.Missing = append(round.Missing, from)
-			err = nil
+		if err := c.cfg.Volumes.CloneVolume(ctx, source.Pool, source.Volume, targets[n].Volume); err != nil {
+			return round, err
 		}
 	}
-	return round, err
+	root := targets[0]
+	for from, to := range root.Snapshots {
+		if err := c.cfg.Volumes.CloneVolume(ctx, root.Pool, storage.SnapshotVolume(from), root.Volume.Snapshot(to)); errors.Is(err, api.NotFound) {
+			round.Missing = append(round.Missing, from)
+		} else if err != nil {
+			return round, err
+		}
+	}
+	return round, nil
 }
 
-func (c *copySource) copyRoot(ctx context.Context, to storage.Volume) error {
-	g, err := c.lock.openGroup(ctx, c.view, c.row, noVolumes, opCopy)
-	if err != nil {
-		return err
+// cloneInUse copies the sources that are no snapshots, at one moment.
+func (c *copySource) cloneInUse(ctx context.Context, sources []storage.Source, targets []storage.Target) error {
+	var from []storage.CaptureSource
+	var to []storage.Volume
+	for n := range sources {
+		if sources[n].Volume.Kind == storage.KindSnapshot {
+			continue
+		}
+		source := c.group.sources[n]
+		if c.allowInconsistent && c.group.freezer() != nil {
+			source.Exclude = func(context.Context) (func(), error) { return nil, errRunning(c.row) }
+		}
+		from, to = append(from, source), append(to, targets[n].Volume)
 	}
-	defer g.close()
-	root, freeze := g.sources[0], g.freezer()
-	if c.allowInconsistent && freeze != nil {
-		freeze = nil
-		root.Exclude = func(context.Context) (func(), error) { return nil, errRunning(c.row) }
+	if len(from) == 0 {
+		return nil
 	}
-	return c.cfg.Volumes.CopyVolume(ctx, root, to, freeze)
+	return c.cfg.Volumes.CopyVolumes(ctx, from, to, c.freezer())
 }
 
 // SendLegacy streams the root volume of an instance of this member to a member that does not know Serve.
 func (s *Service) SendLegacy(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error {
-	from, err := s.openOwnSource(ctx, id, "", allowInconsistent)
+	from, err := s.openOwnSource(ctx, id, transferconn.CopyRequest{AllowInconsistent: allowInconsistent})
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -35,6 +36,9 @@ type Import struct {
 	Addresses map[string][]string
 	// Attached may be set to the networks of other projects on which the instance stays; see state.InstanceCreate.
 	Attached []string
+
+	// sharedDisks names the disks that may mount the volumes of other instances.
+	sharedDisks []string
 }
 
 // DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
@@ -49,6 +53,15 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	i, err := s.draft(ctx, view, project, post, nil, func(string) {})
 	if err != nil {
 		return nil, adapt.WithOverrideHint(err)
+	}
+	shared := slices.Clone(a.SharedDisks)
+	for name, changes := range a.Devices {
+		if changes["source"] != "" {
+			shared = append(shared, name)
+		}
+	}
+	if err := checkImportedVolumes(view.View, i, shared); err != nil {
+		return nil, err
 	}
 	if !api.IsApplication(a.Instance.Config) {
 		warnings = append(warnings, schema.SystemNICWarnings(nil, put.Devices)...)
@@ -70,7 +83,18 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	if err != nil {
 		return nil, err
 	}
-	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: append(warnings, unrestorable...)}, nil
+	warnings = append(warnings, unrestorable...)
+	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: warnings, sharedDisks: shared}, nil
+}
+
+// checkImportedVolumes is checkOwnVolumes for a new instance whose volumes cannot be copied.
+func checkImportedVolumes(view *state.View, i *state.Instance, shared []string) error {
+	disk, err := checkOwnVolumes(view, nil, i, shared)
+	if err == nil {
+		return nil
+	}
+	return err.WithHint("name a volume of its own with -d %s,source=VOLUME, omit the disk with -d %[1]s,type=none, "+
+		"or share the volume with -d %[1]s,source=%s", disk, i.Devices[disk]["source"])
 }
 
 // DraftRefill validates an archive as the data of an instance that lacks them, and returns the rows for its snapshots. The instance
@@ -168,6 +192,10 @@ func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot) 
 func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
 	body := state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses, Attached: plan.Attached}
 	return s.create(ctx, body, plan.Start, by, func(i *state.Instance) error {
+		// Of two imports that have found the same volume unused, the later one sees the other's row now.
+		if err := checkImportedVolumes(s.cfg.Store.Local().View, i, plan.sharedDisks); err != nil {
+			return err
+		}
 		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
 			return err
 		}

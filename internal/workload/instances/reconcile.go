@@ -207,7 +207,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepWriteBack:
 		return r.writeBack(ctx, d.view)
 	case stepComplete:
-		return r.cfg.Propose(ctx, state.KindInstanceSettle, state.InstanceSettle{ID: r.id, Generation: d.row.Generation}, nil)
+		settle := state.InstanceSettle{ID: r.id, Generation: d.row.Generation, Config: map[string]string{newVolumesKey: ""}}
+		return r.cfg.Propose(ctx, state.KindInstanceSettle, settle, nil)
 	case stepDelete:
 		return r.abandon(ctx, d.row)
 	case stepFinishRebuild:

@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/snapshots"
+	"incusd/internal/workload/transferconn"
 )
 
 // An Origin is the source of a refresh, which may be in another cluster.
@@ -23,6 +25,8 @@ type Origin struct {
 	WithoutSnapshots, ExcludeOlder bool
 	// Settings are those of the request, which the client gives the copy afterwards. A nil field stands for the copy's own.
 	Settings api.InstancePut
+	// SharedDisks is api.InstanceSource.SharedDisks, with the disks that the request has given another volume than the source's.
+	SharedDisks []string
 	// Receive creates the target from the source.
 	Receive func(context.Context, storage.Target) (storage.Round, error)
 }
@@ -39,18 +43,29 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPo
 	if err := s.CheckRefresh(i); err != nil {
 		return nil, err
 	}
+	shared := slices.Clone(options.SharedDisks)
+	for name, device := range post.Devices {
+		if !namesSameVolume(device, source.Devices[name]) {
+			shared = append(shared, name)
+		}
+	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
-			from, err := s.openSource(ctx, source.ID, "", options.AllowInconsistent)
+			volumes, err := r.openRefreshedVolumes(ctx, source.ID, options.RefreshDisks)
+			if err != nil {
+				return err
+			}
+			defer volumes.close()
+			from, err := s.openSource(ctx, source.ID, transferconn.CopyRequest{AllowInconsistent: options.AllowInconsistent, Volumes: volumes.sources})
 			if err != nil {
 				return err
 			}
 			defer from.close()
 			return r.refreshFrom(ctx, Origin{
-				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut,
+				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut, SharedDisks: shared,
 				Snapshots: from.view.Snapshots(source.ID), WithoutSnapshots: options.InstanceOnly, ExcludeOlder: options.RefreshExcludeOlder,
 				Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
-					return from.copyTo(ctx, target, progress.Under(progressCopy))
+					return from.copyTo(ctx, append([]storage.Target{target}, volumes.targets...), progress.Under(progressCopy))
 				},
 			}, by)
 		})
@@ -102,6 +117,10 @@ func (r *runner) planRefresh(view *state.View, i *state.Instance, from Origin, b
 	}
 	if wanted, err = draftUpdate(view, i, refreshedSettings(view, i, from.Settings)); err != nil {
 		return plan, nil, err
+	}
+	if disk, err := checkOwnVolumes(view, i, wanted, from.SharedDisks); err != nil {
+		return plan, nil, err.WithHint("name the copy's own volume with -d %s,source=VOLUME, omit the disk with -d %[1]s,type=none, "+
+			"or share the volume with --share-volumes", disk)
 	}
 	if _, err := r.updatedRoot(view, root, wanted); err != nil {
 		return plan, nil, err

@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
@@ -29,6 +29,8 @@ type Replacement struct {
 	// Volumes create the new content of custom volumes on this member, by their IDs. The volumes need not be attached, and keep
 	// their configuration.
 	Volumes map[string]storage.Creator
+	// OverwriteShared permits replacing the content of attached Volumes that other instances write to; see selectVolumes.
+	OverwriteShared bool
 
 	// settingsHint is the next step if Settings are invalid.
 	settingsHint string
@@ -51,6 +53,20 @@ func (s *Service) Replace(ctx context.Context, id string, with Replacement, by *
 	})
 }
 
+// CheckReplace reports why the settings or the volumes of a Replacement would be refused now. If they would not, it adds warnings to
+// ctx that name the devices that the instance loses, and the volumes that keep their content.
+func (h *host) CheckReplace(ctx context.Context, view *state.View, i *state.Instance, with Replacement) error {
+	next, err := with.draftSettings(view, i)
+	if err != nil {
+		return err
+	}
+	_, warnings, err := with.selectVolumes(view, i)
+	if err == nil {
+		support.Warn(ctx, append(detachWarnings(view, i, next), warnings...))
+	}
+	return err
+}
+
 // A restoration is one Replacement in progress.
 type restoration struct {
 	*runner
@@ -58,7 +74,7 @@ type restoration struct {
 	by *api.EventRequestor
 	// root is the ID of the new root volume.
 	root string
-	// volumes has the sorted keys of Volumes.
+	// volumes is the result of selectVolumes.
 	volumes []string
 	// unlocks release the locks that are held until the switch.
 	unlocks []func()
@@ -70,9 +86,12 @@ type restoration struct {
 
 // replace is Replace for the result of loadForReplacement.
 func (r *runner) replace(ctx context.Context, view *state.View, i *state.Instance, with Replacement, by *api.EventRequestor) error {
-	t := &restoration{runner: r, Replacement: with, by: by, root: uuid.NewString(), volumes: slices.Sorted(maps.Keys(with.Volumes))}
+	t := &restoration{runner: r, Replacement: with, by: by, root: uuid.NewString()}
 	next, err := t.draft(view, i)
 	if err != nil {
+		return err
+	}
+	if t.volumes, _, err = t.selectVolumes(view, i); err != nil {
 		return err
 	}
 	if err := t.lockVolumes(ctx, i); err != nil {
@@ -146,6 +165,11 @@ func (t *restoration) switchOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if volumes, _, err := t.selectVolumes(view, i); err != nil {
+		return err
+	} else if !slices.Equal(volumes, t.volumes) {
+		return api.Errorf(api.Conflict, "A volume of the instance was attached or detached during the restore").WithHint("repeat the command")
+	}
 	return t.record(ctx, i, next, true)
 }
 
@@ -201,17 +225,30 @@ func (t *restoration) record(ctx context.Context, i, next *state.Instance, swap 
 	}, t.by)
 }
 
-// draft returns the row after the restore, validated like an update and, if the container runs, like a start.
-func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instance, error) {
-	settings := cmp.Or(t.Settings, &state.Snapshot{Config: i.Config, Instance: &state.InstanceSnapshot{}})
-	next, err := draftRestore(view, i, settings, t.DiskOnly || t.Settings == nil)
+// draftSettings returns the row of i with the restored settings, validated like an update.
+func (with Replacement) draftSettings(view *state.View, i *state.Instance) (*state.Instance, error) {
+	settings := cmp.Or(with.Settings, &state.Snapshot{Config: i.Config, Instance: &state.InstanceSnapshot{}})
+	next, err := draftRestore(view, i, settings, with.DiskOnly || with.Settings == nil)
 	if err != nil {
 		refusal := *api.AsError(err)
-		refusal.Message = fmt.Sprintf("The configuration of %s cannot be restored: %s", t.Source, refusal.Message)
-		if t.settingsHint != "" {
-			return nil, refusal.WithHint("%s", t.settingsHint)
+		refusal.Message = fmt.Sprintf("The configuration of %s cannot be restored: %s", with.Source, refusal.Message)
+		if with.settingsHint != "" {
+			return nil, refusal.WithHint("%s", with.settingsHint)
 		}
 		return nil, &refusal
+	}
+	if disk, err := checkOwnVolumes(view, i, next, nil); err != nil {
+		return nil, err.WithHint("keep the current devices with --diskonly; or first add the disk %.80q, with a volume of its own "+
+			"or with this one to share it; or detach the volume from the other instances", disk)
+	}
+	return next, nil
+}
+
+// draft is draftSettings with the new root volume. If the container runs, it also validates the row like a start.
+func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instance, error) {
+	next, err := t.draftSettings(view, i)
+	if err != nil {
+		return nil, err
 	}
 	next.RootID = t.root
 	if status, err := t.status(t.id); err != nil || !isActive(status) {

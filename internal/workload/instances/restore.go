@@ -17,7 +17,8 @@ import (
 )
 
 // PrepareRestore prepares to return an instance of this member to the snapshot that put names, as Service.Replace does.
-func (s Snapshots) PrepareRestore(view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) (Task, error) {
+// It adds its warnings to ctx.
+func (s Snapshots) PrepareRestore(ctx context.Context, view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) (Task, error) {
 	name := strings.TrimPrefix(put.Restore, i.Name+"/")
 	snap, ok := view.SnapshotNamed(i.ID, name)
 	switch {
@@ -25,6 +26,9 @@ func (s Snapshots) PrepareRestore(view *state.View, i *state.Instance, put api.I
 		return nil, errNoSnapshot(i, name)
 	case put.Stateful:
 		return nil, api.Errorf(api.BadRequest, "Stateful snapshot restore requested but snapshot is stateless").WithHint("omit --stateful")
+	}
+	if with, err := s.replacementFrom(view, i, snap, put); err == nil { // the task reports the errors
+		_ = s.CheckReplace(ctx, view, i, with)
 	}
 	return func(ctx context.Context, _ Progress) error {
 		return s.runners.do(ctx, i.ID, opRestore, func(r *runner) error {
@@ -36,7 +40,7 @@ func (s Snapshots) PrepareRestore(view *state.View, i *state.Instance, put api.I
 			if current, ok := view.Snapshot(snap.ID); !ok || current.Phase != state.SnapshotCreated {
 				return errNoSnapshot(i, snap.Name)
 			}
-			with, err := r.replacementFrom(view, i, snap, put.DiskOnly)
+			with, err := r.replacementFrom(view, i, snap, put)
 			if err != nil {
 				return err
 			}
@@ -49,18 +53,19 @@ func errNoSnapshot(i *state.Instance, name string) error {
 	return api.Errorf(api.NotFound, "Snapshot %s/%s does not exist", i.Name, name).WithHint("see incus snapshot list %s", i.Name)
 }
 
-// replacementFrom returns the content of a snapshot. Unless diskOnly is set, that includes the volumes that were taken with it.
-func (h *host) replacementFrom(view *state.View, i *state.Instance, snap *state.Snapshot, diskOnly bool) (with Replacement, err error) {
+// replacementFrom returns the content of a snapshot. Without put.DiskOnly, that includes the volumes that were taken with it.
+func (h *host) replacementFrom(view *state.View, i *state.Instance, snap *state.Snapshot, put api.InstancePut) (with Replacement, err error) {
 	with = Replacement{
-		Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: diskOnly, Root: h.cloneOf(snap), Volumes: map[string]storage.Creator{},
+		Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: put.DiskOnly, OverwriteShared: put.OverwriteShared,
+		Root: h.cloneOf(snap), Volumes: map[string]storage.Creator{},
 		settingsHint: fmt.Sprintf("remove the cause, or restore only the files: incus snapshot restore %s %s --diskonly", i.Name, snap.Name),
 		clonesRoot:   true,
 	}
-	if diskOnly {
+	if put.DiskOnly {
 		return with, nil
 	}
 	var parts []*state.Snapshot
-	with.Settings, parts, err = view.ResolveParts(i, snap)
+	with.Settings, parts, err = resolveDisks(view, i, snap)
 	for _, part := range parts {
 		with.Volumes[part.Parent] = h.cloneOf(part)
 	}
@@ -82,7 +87,8 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 		then.Config = state.WithoutVolatile(then.Config)
 		parent, _ := view.Subject(i.ID)
 		moveRootDisk(view, then, parent.Pool)
-		keepProtection(view, i, then)
+		keepSafeguards(view, i, then)
+		keepOwnVolumes(view, i, then)
 	} else if program := state.ProgramChanges(i.Config, snap.Config); program != nil {
 		setConfig(then, program)
 		copyImageKeys(then.Config, snap.Config)
@@ -132,22 +138,4 @@ func moveRootDisk(view *state.View, i *state.Instance, pool string) {
 	disk = state.WithoutEmpty(disk)
 	disk["type"], disk["path"], disk["pool"] = "disk", "/", pool
 	collect.Put(&i.Devices, cmp.Or(name, "root"), disk)
-}
-
-// isProtectionKey reports whether a key says how an instance is replicated or backed up. backups.before belongs to its files.
-func isProtectionKey(key string) bool {
-	return state.IsReplicationKey(key) || strings.HasPrefix(key, "backups.") && key != api.BackupsBefore
-}
-
-// keepProtection gives the restored row then the replication and backup settings of i. Earlier settings could delete the replica,
-// end the schedule of the backups, or expire them.
-func keepProtection(view *state.View, i, then *state.Instance) {
-	maps.DeleteFunc(then.Config, func(key, _ string) bool { return isProtectionKey(key) })
-	current, _ := view.Expand(i)
-	inherited, _ := view.Expand(then)
-	for key, value := range current {
-		if isProtectionKey(key) && (i.Config[key] != "" || inherited[key] != value) {
-			then.Config[key] = value
-		}
-	}
 }

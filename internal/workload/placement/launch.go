@@ -43,7 +43,7 @@ type Launch struct {
 // Release when the creation has ended.
 //
 // A copy prefers the member of its source. Without a target, the copy of an instance with custom volumes stays there,
-// because it needs the same volumes.
+// where it can clone or share them.
 func (s *Service) ForLaunch(ctx context.Context, view *raftstore.View, l Launch) (*state.Member, error) {
 	i := l.Instance
 	group, isGroup := strings.CutPrefix(l.Target, "@")

@@ -45,6 +45,8 @@ func checkPost(post api.InstancesPost, existing *state.Instance) error {
 		return api.Errorf(api.BadRequest, "An architecture must be specified in migration requests")
 	case post.InstanceType != "":
 		return api.Errorf(api.BadRequest, "A migration request cannot have an instance_type").WithHint("set limits.cpu and limits.memory")
+	case len(post.Source.RefreshDisks) > 0:
+		return api.Errorf(api.BadRequest, "A migration request cannot refresh volumes").WithHint("use incus storage volume copy --refresh")
 	case post.Start && existing != nil:
 		return api.Errorf(api.BadRequest, "A refresh cannot start the instance").WithHint("start it afterwards")
 	}
@@ -109,6 +111,7 @@ func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 	}
 	return r.cfg.Instances.Refresh(ctx, r.existing.ID, instances.Origin{
 		ID: o.ID, Config: r.post.Config, Settings: r.post.InstancePut, Snapshots: o.originals(drafts),
+		SharedDisks:      r.post.Source.SharedDisks,
 		WithoutSnapshots: r.post.Source.InstanceOnly, ExcludeOlder: r.post.Source.RefreshExcludeOlder,
 		Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
 			return r.receive(ctx, session, target)
@@ -136,7 +139,7 @@ func (r instanceReceiver) archive(view *state.View, o *offer) adapt.Archive {
 	put, source := r.post.InstancePut, o.Instance
 	a := adapt.Archive{Instance: api.Instance{InstancePut: put, Name: r.post.Name}, Snapshots: o.InstanceSnapshots, Overrides: overrides(source.InstancePut, put)}
 	row := &state.Instance{Project: r.project, Profiles: put.Profiles, Devices: state.RowDevices(put.Devices)}
-	a.TargetPool = view.RootPoolOf(row)
+	a.TargetPool, a.SharedDisks = view.RootPoolOf(row), r.post.Source.SharedDisks
 
 	isMove := put.Config["volatile.uuid"] != "" && put.Config["volatile.uuid"] == source.Config["volatile.uuid"]
 	if isMove {

@@ -31,8 +31,16 @@ type CopyRequest struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// AllowInconsistent lets a container run while its root volume is read.
 	AllowInconsistent bool `json:"allow_inconsistent,omitempty"`
+	// Volumes are sent after the root volume of an instance, and are captured together with it.
+	Volumes []CopiedVolume `json:"volumes,omitempty"`
 	// Verify is api.RemoteCopyPost.Verify. No member asks another one for it.
 	Verify bool `json:"-"`
+}
+
+// A CopiedVolume is a custom volume that is copied with an instance or, unless Snapshot is empty, its snapshot with that ID.
+type CopiedVolume struct {
+	ID       string `json:"id"`
+	Snapshot string `json:"snapshot,omitempty"`
 }
 
 // An End is the sending or the receiving end of a round. It closes conn.

@@ -14,29 +14,8 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// Several instances may attach one custom volume, and a copy keeps the devices of its source. That is intended for shared files,
-// but corrupts a database, so the commands that lead to it warn. A failed request only omits the warning.
-
-// WarnOfSharedVolumes warns of each volume that the new copy name may write to, and that another instance has attached. arg is
-// an argument with the copy's remote.
-func WarnOfSharedVolumes(ctx context.Context, a *cli.App, c *client.Client, arg, name string) {
-	i, _, err := c.Instance(ctx, name)
-	if err != nil {
-		return
-	}
-	at := AttachmentsOf(a, arg, i)
-	for _, v := range at.volumes {
-		disks := writableDisks(i, v)
-		if len(disks) == 0 {
-			continue
-		}
-		if others := at.otherUsers(ctx, c, i, v); len(others) > 0 {
-			a.Warnf("the attached volume %q was not copied: %s shares it with %s, and two writers can corrupt its data.\n"+
-				"Hint: to give %[2]s a volume of its own, before you start it:\n  %[4]s",
-				v.Name, i.Name, others[0].name, strings.Join(at.separation(i, v, disks), "\n  "))
-		}
-	}
-}
+// Several instances may attach one custom volume. That is intended for shared files, but corrupts a database. A failed request only
+// omits the warning.
 
 // WarnOfSecondWriter warns if the application container i, which has just started, keeps a VOLUME on a volume that another running
 // instance may write to.

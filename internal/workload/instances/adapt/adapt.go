@@ -23,6 +23,8 @@ type Archive struct {
 	Snapshots []api.InstanceSnapshot
 	// Pool is the one that was exported from.
 	Pool string
+	// SharedDisks names the disks that may mount the volumes of other instances, besides those whose source is overridden.
+	SharedDisks []string
 	Overrides
 }
 

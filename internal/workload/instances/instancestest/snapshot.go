@@ -20,12 +20,22 @@ func begin(ctx context.Context, freeze storage.Freezer) (thaw func(), err error)
 
 // CopyVolume clones a volume during a freeze.
 func (m *Host) CopyVolume(ctx context.Context, from storage.CaptureSource, to storage.Volume, freeze storage.Freezer) error {
+	return m.CopyVolumes(ctx, []storage.CaptureSource{from}, []storage.Volume{to}, freeze)
+}
+
+// CopyVolumes clones volumes during a freeze.
+func (m *Host) CopyVolumes(ctx context.Context, from []storage.CaptureSource, to []storage.Volume, freeze storage.Freezer) error {
 	thaw, err := begin(ctx, freeze)
 	if err != nil {
 		return err
 	}
 	defer thaw()
-	return m.CloneVolume(ctx, from.Pool, from.Volume, to)
+	for n, source := range slices.Backward(from) {
+		if err := m.CloneVolume(ctx, source.Pool, source.Volume, to[n]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // CreateSnapshots clones volumes during a freeze.

@@ -30,10 +30,10 @@ func restoreCommand(a *cli.App) *cobra.Command {
 		Use: "restore [<remote>:][<instance>] [<ID>]", Short: "Restore an instance or a volume from a backup",
 		Long: "Restore an instance or a volume from its latest backup, or from the one whose ID begins with <ID>.\n\n" +
 			"An existing instance gets the configuration, the root disk and the volumes of the backup; on a terminal,\n" +
-			"the command asks first. A deleted instance is created again, and started if it ran. --as creates a\n" +
-			"stopped copy with new addresses and its own volumes.\n\n" +
+			"the command asks first. It keeps its protections, schedules, ACLs and address filters. A deleted instance is\n" +
+			"created again, and started if it ran. --as creates a stopped copy with new addresses and its own volumes.\n\n" +
 			"An instance or volume that only has the same name as the one in the backup is left alone, unless you add\n" +
-			"--overwrite. A restored volume whose name is taken gets a suffix.\n\n" +
+			"--overwrite. So is a volume that another instance writes to. A restored volume whose name is taken gets a suffix.\n\n" +
 			"After \"incus cluster remove --force\" or \"incus admin cluster restore\", --missing restores all instances and\n" +
 			"volumes that were lost, in all projects or in --project, and spreads them over the members. It can be repeated.",
 		Example: "  incus backup restore web\n  incus backup restore web 4f2a9c1e --as web2\n  incus backup restore --volume local/data\n" +
@@ -68,11 +68,11 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	flags.StringVarP(&f.pool, "storage", "s", "", "Storage `POOL` for a new instance or volume")
 	flags.StringArrayVarP(&f.config, "config", "c", nil, "Override a key of a new instance or volume, as `KEY=VALUE` (repeatable)")
 	flags.StringArrayVarP(&f.devices, "device", "d", nil, "Override a device option of a new instance, as `DEVICE,KEY=VALUE` (repeatable)")
-	flags.BoolVar(&f.diskOnly, "diskonly", false, "Keep the configuration of the existing instance")
+	flags.BoolVar(&f.diskOnly, "diskonly", false, "Keep the configuration of the existing instance, and the volumes that it shares")
 	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not prompt for confirmation")
 	flags.BoolVar(&f.missing, "missing", false, "Restore everything that the cluster has lost")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "With --missing, only say what would be restored, and where")
-	flags.BoolVar(&f.overwrite, "overwrite", false, "Replace the existing instance or volume even if the backup is of another one")
+	flags.BoolVar(&f.overwrite, "overwrite", false, "Replace the data even if the backup is of another instance or volume, or a volume is shared")
 	a.AddTargetFlag(cmd, &f.target)
 	cmd.Flag("target").Usage = "Restore on `MEMBER`; with --missing, only what has no member"
 	return cmd
@@ -126,6 +126,9 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 		default:
 			return errNamesake(a, *existing, from)
 		}
+	}
+	if existing != nil && f.overwrite && !f.isVolume {
+		post.Overwrite = existing.SubjectID
 	}
 	if err := checkOldServer(ctx, c, cat.statuses, from, post); err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,7 +13,6 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/cmd/incus/internal/instanceops"
 )
 
 // copyFlags are the flags of "incus copy".
@@ -21,7 +21,7 @@ type copyFlags struct {
 	noProfiles, ephemeral       bool
 	target, project, pool, mode string
 	instanceOnly, stateless     bool
-	inconsistent                bool
+	inconsistent, shareVolumes  bool
 	refresh, excludeOlder       bool
 }
 
@@ -31,7 +31,9 @@ func copyCommand(a *cli.App) *cobra.Command {
 		Use: "copy [<remote>:]<source>[/<snapshot>] [[<remote>:]<destination>]", Aliases: []string{"cp"}, Short: "Copy an instance",
 		Long: "Copy an instance.\n\n" +
 			"The copy is created stopped. It has the files, configuration, devices and snapshots of the source, and\n" +
-			"new MAC addresses. Attached volumes are shared, not copied. --device NAME,type=none removes a device.",
+			"new MAC addresses. Within a cluster, each volume that the source has attached for writing is copied at the\n" +
+			"same moment, as DESTINATION-VOLUME. The disks of profiles stay shared. --device NAME,source=VOLUME attaches\n" +
+			"an existing volume instead, and --device NAME,type=none removes a device.",
 		Example: "  incus copy web1 web2\n  incus copy web1/snap0 web2\n  incus copy web1 prod:\n  incus copy web1 web2 --target server2 --storage fast\n" +
 			"  incus copy web1 web2 -c limits.memory=1GiB -d root,size=20GiB",
 		Args:              cli.ArgsRange(1, 2),
@@ -50,6 +52,7 @@ func copyCommand(a *cli.App) *cobra.Command {
 	flags.StringVar(&f.target, "target", "", "Place the instance on the cluster `MEMBER`, or on a member of @GROUP")
 	flags.StringVar(&f.project, "target-project", "", "Create the copy in `PROJECT`")
 	flags.BoolVar(&f.instanceOnly, "instance-only", false, "Copy the instance without its snapshots")
+	flags.BoolVar(&f.shareVolumes, "share-volumes", false, "Attach the volumes of the source to the copy, so that both write to them")
 	flags.BoolVar(&f.stateless, "stateless", false, "Copy a running instance without its runtime state (always the case)")
 	flags.BoolVar(&f.inconsistent, "allow-inconsistent", false, "Allow a running instance to modify its files during the copy")
 	flags.BoolVar(&f.refresh, "refresh", false, "Update an existing copy")
@@ -94,21 +97,38 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 	if err := applyCopyFlags(ctx, to, &post.InstancePut, f); err != nil {
 		return err
 	}
-	post.Source = api.InstanceSource{Type: "copy", Source: name, InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh, RefreshExcludeOlder: f.excludeOlder}
+	post.Source = f.sourceOptions(post.Devices)
+	post.Source.Type, post.Source.Source = "copy", name
 	if to.InProject() != c.InProject() {
 		post.Source.Project = c.InProject()
 	}
-	err = copyOrRefresh(ctx, a, to, post, f, func() error {
+	return copyOrRefresh(ctx, a, to, &post, f, func() error {
 		op, err := to.WithTarget(f.target).CreateInstance(ctx, post)
 		if err == nil {
 			_, err = a.WaitOrCancel(ctx, to, op, "Transferring instance")
 		}
 		return err
 	})
-	if err == nil {
-		instanceops.WarnOfSharedVolumes(ctx, a, to, source, copied)
+}
+
+// sourceOptions returns the options of the request for a copy with these devices. A disk whose source a flag names is attached as it is.
+func (f copyFlags) sourceOptions(devices map[string]api.ConfigMap) api.InstanceSource {
+	s := api.InstanceSource{InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh, RefreshExcludeOlder: f.excludeOlder}
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if isVolumeDisk(devices[name]) && (f.shareVolumes || setsKey(f.devices, name+",source")) {
+			s.SharedDisks = append(s.SharedDisks, name)
+		}
 	}
-	return err
+	return s
+}
+
+func isVolumeDisk(device api.ConfigMap) bool {
+	return device["type"] == "disk" && device["pool"] != "" && device["path"] != "/"
+}
+
+// setsKey reports whether a key is among KEY=VALUE pairs.
+func setsKey(pairs []string, key string) bool {
+	return slices.ContainsFunc(pairs, func(pair string) bool { return strings.HasPrefix(pair, key+"=") })
 }
 
 // copyRequest returns a request with the settings of an instance, or of INSTANCE/SNAPSHOT.

@@ -42,7 +42,7 @@ func prepareRemoteCopy(ctx context.Context, a *cli.App, source, destination, cop
 		return r, err
 	}
 	r.post.Name = copied
-	r.post.Source = api.InstanceSource{InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh, RefreshExcludeOlder: f.excludeOlder}
+	r.post.Source = f.sourceOptions(r.post.Devices)
 	r.Target, err = cli.WithTarget(ctx, r.Target, f.target)
 	return r, err
 }
@@ -60,7 +60,7 @@ func copyToRemote(ctx context.Context, a *cli.App, source, destination, copied s
 	if err != nil {
 		return err
 	}
-	if err := copyOrRefresh(ctx, a, r.Target.WithTarget(""), r.post, f, func() error { return r.transfer(ctx) }); err != nil {
+	if err := copyOrRefresh(ctx, a, r.Target.WithTarget(""), &r.post, f, func() error { return r.transfer(ctx) }); err != nil {
 		return err
 	}
 	instance, _, _ := strings.Cut(r.name, "/")

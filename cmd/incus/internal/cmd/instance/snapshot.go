@@ -192,7 +192,7 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 		Long: "Restore an instance from a snapshot.\n\n" +
 			"The root disk, configuration, devices and profiles return to their state in the snapshot, and so do the\n" +
 			"volumes of a snapshot that was created with --with-volumes. A running instance is force-stopped and started\n" +
-			"again. Newer snapshots are kept.",
+			"again. Newer snapshots are kept, and so are the current protections, schedules, ACLs and address filters.",
 		Example: "  incus snapshot restore web1 snap0\n  incus snapshot restore web1 snap0 --diskonly",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: completeSnapshot(a),
 	}
@@ -201,7 +201,6 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 		if !strings.Contains(put.Restore, "/") {
 			put.Restore = instance + "/" + put.Restore
 		}
-		attached := instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance)
 		read := make(chan *api.InstanceSnapshot, 1) // during the restore, so that the warnings do not delay it
 		go func() {
 			snapshot, _, _ := c.InstanceSnapshot(ctx, instance, path.Base(put.Restore)) // a failure only affects the warnings
@@ -210,28 +209,17 @@ func snapshotRestoreCommand(a *cli.App) *cobra.Command {
 		if err := instanceops.Put(ctx, a, c, instance, put, ""); err != nil {
 			return err
 		}
+		attached := instanceops.ReadAttachments(ctx, a, c, cmd.Flags().Arg(0), instance) // the server names those that it has detached
 		if snapshot := <-read; snapshot != nil && !put.DiskOnly {
-			attached.Add(restoredDevices(ctx, c, instance, snapshot))
 			attached.Remove(snapshot.Volumes)
 		}
 		attached.WarnNotRestored(path.Base(put.Restore))
 		return nil
 	})
 	cmd.Flags().BoolVar(&put.DiskOnly, "diskonly", false, "Restore only the root disk, and keep the configuration and the volumes")
+	cmd.Flags().BoolVar(&put.OverwriteShared, "overwrite", false, "Also restore the attached volumes that other instances write to")
 	cmd.Flags().BoolVar(&put.Stateful, "stateful", false, "Also restore the running state (not supported)")
 	return cmd
-}
-
-// restoredDevices returns the devices that an instance has after the restore of a snapshot, or nil if it cannot be read.
-func restoredDevices(ctx context.Context, c *client.Client, instance string, snapshot *api.InstanceSnapshot) map[string]api.ConfigMap {
-	if len(snapshot.Volumes) == 0 {
-		return snapshot.ExpandedDevices
-	}
-	restored, _, err := c.Instance(ctx, instance) // it attaches the snapshot's volumes by their current names
-	if err != nil {
-		return nil
-	}
-	return restored.ExpandedDevices
 }
 
 func snapshotShowCommand(a *cli.App) *cobra.Command {

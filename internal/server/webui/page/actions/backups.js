@@ -11,7 +11,7 @@ import { keyField } from "../widgets/key_fields.js";
 import { containerTarget, editSettings, guarded, inheritedValue, needsContainer } from "./configuration.js";
 import { forEach } from "./containers.js";
 import { targetFlag, targetParameter } from "./placement.js";
-import { replacement, volumeNames } from "./snapshots.js";
+import { replacement, restoreFlags, volumeNames } from "./snapshots.js";
 
 /** @import {Identity} from "../core/containers.js" */
 /** @import {Content} from "../core/html.js" */
@@ -19,6 +19,7 @@ import { replacement, volumeNames } from "./snapshots.js";
 /** @import {Step, Task} from "../core/tasks.js" */
 /** @import {Backup, BackupStatus, Container, Project, Repository} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
 /** @import {Target} from "./configuration.js" */
 
 export const defaultSchedule = "@daily";
@@ -147,15 +148,17 @@ export function restoreStep(subject, backup, request, member) {
 
 /**
  * restoration says what a restore does. It replaces only those volumes of the backup that the container attaches now.
- * @type {(c: Container, status: BackupStatus, backup: Backup) => Content}
+ * @type {(c: Container, status: BackupStatus, backup: Backup, values: Values) => Content}
  */
-function restoration(c, status, { created_at, defect, volumes = [] }) {
+function restoration(c, status, { created_at, defect, volumes = [] }, values) {
   const replaced = volumes.filter((v) => status.volume_ids?.includes(v.subject_id) || attachedVolumes(c).includes(`${v.pool}/${v.name}`));
   const detached = volumeNames({ volumes: volumes.filter((v) => !replaced.includes(v)) });
   return [
     defect && html`<p class="bad">This backup is ${defect}.</p>`,
-    replacement(c, { created_at, volumes: replaced }),
-    detached && html`<p>These volumes are attached again, and keep their present data unless they were deleted: ${detached}.</p>`,
+    replacement(c, { created_at, volumes: replaced }, values),
+    detached &&
+      !values.diskonly &&
+      html`<p>These volumes are attached again, and keep their present data unless they were deleted: ${detached}.</p>`,
   ];
 }
 
@@ -165,8 +168,12 @@ export const restoreBackup = (c, status, backup) => ({
   subject: `the backup ${shortID(backup)}`,
   isDestructive: true,
   obstacle: needsQuorum() || (needsMember(c.location) && `${needsMember(c.location)} ${deadMemberAdvice}`),
-  body: () => restoration(c, status, backup),
-  steps: () => [guarded(c, restoreStep(c, backup, { name: c.name, replace: true }))],
+  body: (values) => restoration(c, status, backup, values),
+  steps(values) {
+    const options = { disk_only: Boolean(values.diskonly), overwrite: values.overwrite ? status.subject_id : "" };
+    const step = restoreStep(c, backup, { name: c.name, replace: true, ...options });
+    return [guarded(c, { ...step, command: [step.command, ...restoreFlags(values)].join(" ") })];
+  },
 });
 
 /** @type {(c: Container, backup: Backup) => Action} */

@@ -12,7 +12,6 @@ import { guarded, needsContainer } from "./configuration.js";
 import { stateStep } from "./containers.js";
 import { memberField, targetFlag, targetParameter } from "./placement.js";
 import { isPublishing } from "./ports.js";
-import { copyVolumeStep, volumeURL } from "./volumes.js";
 
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Step} from "../core/tasks.js" */
@@ -102,11 +101,12 @@ export const rename = (c) => ({
   onSuccess: ({ name = "" }) => navigate(containerPage({ ...c, name: name.trim() }, "configuration")),
 });
 
-/** @type {(device: Config, name: string, volumes: string | undefined) => Config} the options in which the device of a clone differs */
-function cloneOptions(device, name, volumes) {
-  const isVolume = device.type === "disk" && device.pool && device.source;
-  if (isVolume && volumes === "copy") return { source: `${name}-${device.source}` };
-  if ((isVolume && volumes === "omit") || isPublishing(device)) return { type: "none" };
+/** @param {Config} device */
+const isVolume = (device) => Boolean(device.type === "disk" && device.pool && device.source);
+
+/** @type {(device: Config, volumes: string | undefined) => Config} the options in which the device of a clone differs */
+function cloneOptions(device, volumes) {
+  if ((isVolume(device) && volumes === "omit") || isPublishing(device)) return { type: "none" };
   const unique = device.type === "nic" ? ["hwaddr", "host_name", "ipv4.address", "ipv6.address"] : [];
   return Object.fromEntries(unique.filter((option) => device[option] && device[option] !== "none").map((option) => [option, ""]));
 }
@@ -115,49 +115,19 @@ function cloneOptions(device, name, volumes) {
 function cloneStep(c, name, { volumes, snapshots, target }) {
   /** @type {Record<string, Config>} */
   const devices = {};
-  const flags = [!snapshots && "--instance-only", ...targetFlag(target)];
+  const flags = [!snapshots && "--instance-only", volumes === "share" && "--share-volumes", ...targetFlag(target)];
   for (const [deviceName, device] of Object.entries(c.expanded_devices ?? {})) {
-    const options = cloneOptions(device, name, volumes);
+    const options = cloneOptions(device, volumes);
     if (Object.keys(options).length === 0) continue;
     devices[deviceName] = options.type ? options : withoutEmpty({ ...device, ...options });
     flags.push(...pairs(options).flatMap((pair) => ["-d", `${deviceName},${pair}`]));
   }
-  const request = { name, description: c.description, devices, source: { type: "copy", source: c.name, instance_only: !snapshots } };
+  const shared_disks = volumes === "share" ? Object.keys(c.devices ?? {}).filter((disk) => isVolume(c.devices[disk])) : [];
+  const source = { type: "copy", source: c.name, instance_only: !snapshots, shared_disks };
+  const request = { name, description: c.description, devices, source };
   return {
     command: incus(c.project, "copy", c.name, name, ...flags),
     run: (task) => task.request("POST", path`/1.0/instances?project=${c.project}` + targetParameter(target), request),
-  };
-}
-
-/**
- * withVolumeCopies copies the attached volumes before the step that creates the clone. It deletes those copies after a failure, so
- * that a later attempt does not pair them with a newer root disk. The server refuses that deletion if the clone exists after all.
- * @type {(c: Container, name: string, step: Step) => Step}
- */
-function withVolumeCopies(c, name, step) {
-  const copies = attachedVolumes(c).map((attached) => {
-    const [pool, volume] = attached.split("/");
-    const copy = { ...c, pool, name: `${name}-${volume}` };
-    return { ...copyVolumeStep({ ...copy, name: volume }, copy.name), copy };
-  });
-  return {
-    command: [...copies, step].map(({ command }) => command).join("\n"),
-    async run(task) {
-      const created = [];
-      try {
-        for (const { run, copy } of copies) {
-          await run(task);
-          created.push(copy);
-          if (task.isCancelled) throw new Error("Cancelled");
-        }
-        await step.run(task);
-      } catch (error) {
-        for (const copy of created) {
-          await task.request("DELETE", volumeURL(copy)).catch(() => task.note(`The volume ${copy.name} remains.`));
-        }
-        throw error;
-      }
-    },
   };
 }
 
@@ -176,17 +146,11 @@ export const clone = ({ container: c, project }) => ({
         ["omit", "Leave them out"],
         ["share", "Share them with the original"],
       ]),
-    volumes === "copy" &&
-      isActive(c) &&
-      note("The disks are copied one after the other. For a consistent clone, stop the container first."),
+    volumes === "copy" && note("Read-only volumes and those of profiles stay shared. The others are copied with the root disk."),
     volumes === "share" && html`<p class="doubt">Both containers then write to the same files, which damages a database.</p>`,
-    volumes === "omit" && memberField(project),
+    volumes !== "share" && memberField(project),
     checkField("snapshots", "Include the snapshots of the root disk", { obstacle: needsPermission(project, "restricted.snapshots") }),
   ],
-  steps(values) {
-    const name = values.name?.trim() ?? "";
-    const step = guarded(c, cloneStep(c, name, values));
-    return [values.volumes === "copy" ? ifNameIsFree(c, name, withVolumeCopies(c, name, step)) : step];
-  },
+  steps: (values) => [guarded(c, cloneStep(c, values.name?.trim() ?? "", values))],
   onSuccess: ({ name = "" }) => navigate(containerPage({ ...c, name: name.trim() })),
 });

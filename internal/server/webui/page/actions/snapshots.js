@@ -11,8 +11,9 @@ import { forEach } from "./containers.js";
 
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Step} from "../core/tasks.js" */
-/** @import {Container, Snapshot} from "../core/types.js" */
+/** @import {Config, Container, Snapshot} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
 
 /** @param {Item[]} items */
 export const snapshot = (items) =>
@@ -38,31 +39,48 @@ export const snapshot = (items) =>
 export const volumeNames = ({ volumes = [] }) => volumes.map((volume) => `${volume.pool}/${volume.name}`).join(", ");
 
 /**
- * replacement says what a restore replaces.
+ * replacement says what a restore replaces, and has its options.
  * @param {Container} c
- * @param {{created_at: string, volumes?: {pool: string, name: string}[]}} version a snapshot or a backup
+ * @param {{created_at: string, volumes?: {pool: string, name: string}[], expanded_devices?: Record<string, Config>}} version a snapshot,
+ * or a backup, whose devices are unknown
+ * @param {Values} values
  */
-export function replacement(c, version) {
+export function replacement(c, version, { diskonly }) {
   const volumes = volumeNames(version);
-  const scope = volumes ? `, and the volumes ${volumes}, also for other containers that use them` : "";
+  const then = version.expanded_devices;
+  const isDetached = (/** @type {[string, Config]} */ [name, { type, path }]) =>
+    type !== "none" && !(type === "disk" && path === "/") && then?.[name]?.type !== type;
+  const names = Object.entries(c.expanded_devices ?? {})
+    .filter(isDetached)
+    .map(([name]) => name);
+  const detached = then ? names.length > 0 && `These devices are detached: ${names.join(", ")}.` : "Devices added since are detached.";
   return [
-    html`<p>This replaces the root disk and the configuration of ${qualified(c)}${scope}.</p>`,
+    html`<p>This replaces the root disk ${diskonly ? "" : "and the configuration "}of ${qualified(c)}${volumes && `, and the volumes ${volumes}`}.</p>`,
     html`<p><strong>All changes since ${date(version.created_at)} are lost.</strong></p>`,
-    attachedVolumes(c).length > 0 && html`<p>${volumes ? "Other" : "The attached"} volumes keep their present data.</p>`,
+    !diskonly && html`<p>The present protections, schedules and firewall rules stay. ${detached}</p>`,
+    attachedVolumes(c).length > 0 && html`<p>${volumes ? "Other" : "The"} volumes keep their present data.</p>`,
     isActive(c) && html`<p>The container is killed, and started again.</p>`,
+    checkField(
+      "diskonly",
+      then ? "Keep the configuration, the devices and the volumes" : "Keep the configuration, the devices and shared volumes",
+    ),
+    volumes && checkField("overwrite", "Also replace volumes that other containers write to"),
   ];
 }
+
+/** @type {(values: Values) => string[]} the flags for the options of replacement */
+export const restoreFlags = (values) => ["diskonly", "overwrite"].filter((flag) => values[flag]).map((flag) => `--${flag}`);
 
 /** @type {(c: Container, s: Snapshot) => string} */
 const snapshotURL = (c, s) => containerURL(c, path`/snapshots/${s.name}`);
 
 /**
  * snapshotStep runs only on the snapshot that the user has seen. Its name may have been used again since.
- * @type {(c: Container, s: Snapshot, verb: string, run: Step["run"]) => Step}
+ * @type {(c: Container, s: Snapshot, verb: string, run: Step["run"], flags?: string[]) => Step}
  */
-const snapshotStep = (c, s, verb, run) =>
+const snapshotStep = (c, s, verb, run, flags = []) =>
   guarded(c, {
-    command: incus(c.project, "snapshot", verb, c.name, s.name),
+    command: incus(c.project, "snapshot", verb, c.name, s.name, ...flags),
     async run(task) {
       /** @type {Snapshot} */
       const current = await get(snapshotURL(c, s));
@@ -77,8 +95,11 @@ export const restoreSnapshot = (c, s) => ({
   subject: `the snapshot ${s.name}`,
   isDestructive: true,
   obstacle: needsContainer(c),
-  body: () => replacement(c, s),
-  steps: () => [snapshotStep(c, s, "restore", (task) => task.request("PUT", containerURL(c), { restore: s.name }))],
+  body: (values) => replacement(c, { expanded_devices: {}, ...s, volumes: values.diskonly ? [] : s.volumes }, values),
+  steps(values) {
+    const request = { restore: s.name, disk_only: Boolean(values.diskonly), overwrite_shared: Boolean(values.overwrite) };
+    return [snapshotStep(c, s, "restore", (task) => task.request("PUT", containerURL(c), request), restoreFlags(values))];
+  },
 });
 
 /** @type {(c: Container, s: Snapshot) => Action} */

@@ -53,16 +53,6 @@ export const createVolumeStep = (v, size) => ({
   run: (task) => task.request("POST", volumesURL(v), { name: v.name, config: withoutEmpty({ size }) }),
 });
 
-/** @type {(v: VolumeIdentity, name: string) => Step} the copy is in the same pool, on the same member */
-export function copyVolumeStep(v, name) {
-  const members = isClustered() ? ["--target", v.location, "--destination-target", v.location] : [];
-  const source = { type: "copy", pool: v.pool, name: v.name, location: isClustered() ? v.location : "", volume_only: true };
-  return {
-    command: incus(v.project, "storage", "volume", "copy", `${v.pool}/${v.name}`, `${v.pool}/${name}`, "--volume-only", ...members),
-    run: (task) => task.request("POST", volumesURL(v), { name, source }),
-  };
-}
-
 /** @type {(project: Project | undefined, pool: string | undefined) => boolean} whether each disk in the pool needs a size */
 export const hasDiskQuota = (project, pool) => Boolean(project?.config["limits.disk"] || project?.config[`limits.disk.pool.${pool}`]);
 

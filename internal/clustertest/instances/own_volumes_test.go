@@ -1,0 +1,263 @@
+package instances_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/state"
+	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
+)
+
+func diskOf(volume string) api.ConfigMap {
+	return api.ConfigMap{"type": "disk", "pool": "local", "source": volume, "path": "/data"}
+}
+
+// requireCopy checks the file in the root disk and in the two volumes of a copy of c1, and that its disks mount those.
+func requireCopy(t *testing.T, s *clustertest.Server, project, name, want string) {
+	t.Helper()
+	i, ok := s.View().InstanceNamed(project, name)
+	if !ok {
+		t.Fatalf("%s does not exist", name)
+	}
+	files := []string{filepath.Join("containers", i.Root(), "rootfs")}
+	for _, disk := range []string{"data", "logs"} {
+		if source := i.Devices[disk]["source"]; source != name+"-"+disk {
+			t.Errorf("the disk %s of %s mounts %s", disk, name, source)
+		}
+		files = append(files, "custom/"+project+"_"+name+"-"+disk)
+	}
+	var got []string
+	for _, dir := range files {
+		text, _ := os.ReadFile(filepath.Join(s.Dir(), "storage-pools/local", dir, "file"))
+		got = append(got, string(text))
+	}
+	if strings.Join(slices.Compact(got), " ") != want {
+		t.Errorf("the root disk and the volumes of %s have %q, want %q", name, got, want)
+	}
+}
+
+// withSourceDevices returns a request as clients send it, which repeats the devices of c1.
+func (c groupFixture) withSourceDevices(name string) api.InstancesPost {
+	post := copyOf(name)
+	post.Devices = state.APIDevices(fixture.InstanceRow(c.Owner, "c1").Devices)
+	return post
+}
+
+func (c groupFixture) setDevice(instance, name string, device api.ConfigMap) {
+	fixture.Must(c.T, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/"+instance, map[string]any{"devices": map[string]any{name: device}}, nil))
+}
+
+func (c groupFixture) requireSource(instance, disk, want string) {
+	c.T.Helper()
+	if got := fixture.InstanceRow(c.Owner, instance).Devices[disk]["source"]; got != want {
+		c.T.Errorf("the disk %s of %s mounts %q, want %q", disk, instance, got, want)
+	}
+}
+
+//test:quick
+func TestCopyGetsItsOwnVolumesUnlessItAsksToShare(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		fixture.Must(t, c.snapshot("all"))
+		c.Snapshot("c1", "root")
+		c.write("now")
+		c.MustRun("POST", "", c.withSourceDevices("test"))
+		requireCopy(t, c.Owner, "default", "test", "now")
+
+		post := copyOf("early")
+		post.Source.Source = "c1/all"
+		c.MustRun("POST", "", post)
+		requireCopy(t, c.Owner, "default", "early", "then")
+		post.Name, post.Source.Source = "mixed", "c1/root"
+		c.MustRun("POST", "", post)
+		requireCopy(t, c.Owner, "default", "mixed", "then now")
+
+		c.MustRun("PUT", "/test", api.InstancePut{Restore: "all"})
+		requireCopy(t, c.Owner, "default", "test", "then now")
+
+		post = c.withSourceDevices("worker")
+		post.Source.SharedDisks, post.Devices["logs"]["readonly"] = []string{"data"}, "true"
+		c.MustRun("POST", "", post)
+		c.requireSource("worker", "data", "data")
+		c.requireSource("worker", "logs", "logs")
+		if codes := fixture.FindingCodes(t, c.Owner); !codes["volume_shared"] {
+			t.Errorf("the findings are %v", codes)
+		}
+
+		c.MustRun("DELETE", "/test", nil) // its volumes stay, and are not replaced
+		fixture.RequireMentions(t, c.Run("POST", "", copyOf("test")), `"test-data"`, "exists already")
+		wantContent(t, c.Owner, "test-data", "now")
+	})
+}
+
+func TestCopyTakesItsVolumesToAnotherMemberAndProject(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		cluster, m1 := withVolume(t, 2, fixture.Unprepared)
+		c, m2 := groupFixture{fixture.Instance{Cluster: cluster, Owner: m1}, t}, cluster.Servers()[1]
+		fixture.Must(t, m1.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "logs"}, nil))
+		post := fixture.EmptyInstance("c1")
+		post.Devices["data"], post.Devices["logs"] = diskOf("data"), diskOf("logs")
+		post.Devices["logs"]["path"], post.Devices["logs"]["readonly"] = "/logs", "true"
+		c.MustRun("POST", "?target=m1", post)
+		c.write("then")
+		fixture.Must(t, c.snapshot("all"))
+		c.write("now")
+
+		c.MustRun("POST", "?target=m2", copyOf("far"))
+		requireCopy(t, m2, "default", "far", "now")
+		post = copyOf("early")
+		post.Source.Source = "c1/all"
+		c.MustRun("POST", "?target=m2", post)
+		requireCopy(t, m2, "default", "early", "then")
+
+		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/projects", api.ProjectsPost{Name: "lab"}, nil))
+		post = copyOf("c1")
+		post.Source.Project = "default"
+		c.MustRun("POST", "?project=lab", post)
+		requireCopy(t, m1, "lab", "c1", "now")
+
+		c.write("later")
+		post = copyOf("far")
+		post.Source.Refresh, post.Source.RefreshDisks = true, []string{"data", "logs"}
+		c.MustRun("POST", "", post)
+		requireCopy(t, m2, "default", "far", "later")
+	})
+}
+
+func TestCopyWithVolumesIsWholeOrAbsent(t *testing.T) {
+	points := map[string]bool{ // whether the copy survives
+		entities.PointCreateRecorded: false, instances.PointCreateRecorded: false, instances.PointFrozenForCopy: false,
+		entities.PointCreated: false, instances.PointVolumeCreated: false, instances.PointCreated: true,
+	}
+	atEachPoint(t, points, func(c groupFixture, trap *fixture.Trap, crash, survives bool) {
+		c.interrupt(trap, crash, func() error { return c.Run("POST", "", copyOf("test")) })
+		if !survives {
+			c.Eventually("nothing is left of the copy", func() error {
+				view := c.Owner.View()
+				return errors.Join(
+					fixture.CheckEqual(len(view.InstancesOn(fixture.InstanceRow(c.Owner, "c1").MemberID)), 1),
+					fixture.CheckEqual(len(view.Entities(state.EntityVolume)), 2))
+			})
+			c.require("then", 1)
+			c.MustRun("POST", "", copyOf("test"))
+		}
+		c.require("then", 1)
+		requireCopy(c.T, c.Owner, "default", "test", "then")
+		c.MustRun("DELETE", "/test", nil)
+		wantContent(c.T, c.Owner, "test-data", "then")
+	})
+}
+
+func TestRefreshNeverAttachesTheVolumesOfItsSource(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		post := c.withSourceDevices("test")
+		post.Source.Refresh = true // its client applies these devices afterwards
+		fixture.RequireMentions(t, c.Run("POST", "", post), "cannot create the volume")
+		c.MustRun("POST", "", copyOf("test"))
+		c.write("now")
+		fixture.RequireMentions(t, c.Run("POST", "", post), `"data"`, `"c1" uses`)
+		requireCopy(t, c.Owner, "default", "test", "then")
+
+		post.Devices["data"]["source"], post.Devices["logs"]["source"] = "test-data", "test-logs"
+		c.MustRun("POST", "", post)
+		requireCopy(t, c.Owner, "default", "test", "now then")
+		post.Source.RefreshDisks = []string{"data", "logs"}
+		c.MustRun("POST", "", post)
+		requireCopy(t, c.Owner, "default", "test", "now")
+
+		c.launch("c2", "test-data")
+		fixture.RequireMentions(t, c.Run("POST", "", post), "would overwrite", `"c2"`)
+	})
+}
+
+func TestRestoreLeavesVolumesThatWereRenamedOrAttachedElsewhere(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		fixture.Must(t, c.power("c1", "stop"))
+		c.Snapshot("c1", "root")
+		fixture.Must(t, c.snapshot("all"))
+		c.write("now")
+		c.Advance(time.Second) // later volumes are younger than the snapshots
+
+		// A copy that shared the volumes has got its own since.
+		post := copyOf("old")
+		post.Source.SharedDisks = []string{"data"}
+		c.MustRun("POST", "", post)
+		c.Snapshot("old", "shared")
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "own"}, nil))
+		c.setDevice("old", "data", diskOf("own"))
+		for _, snapshot := range []string{"root", "shared"} {
+			c.MustRun("PUT", "/old", api.InstancePut{Restore: snapshot})
+			c.requireSource("old", "data", "own")
+		}
+
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", fixture.CustomVolumes+"/data", api.StorageVolumePost{Name: "renamed"}, nil))
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "data"}, nil))
+		fixture.Must(t, c.restore("root"))
+		c.requireSource("c1", "data", "renamed")
+
+		c.setDevice("c1", "logs", api.ConfigMap{"type": "none"})
+		c.setDevice("old", "data", diskOf("logs"))
+		for _, snapshot := range []string{"root", "all"} {
+			fixture.RequireMentions(t, c.Run("PUT", "/c1", api.InstancePut{Restore: snapshot, OverwriteShared: true}), `"logs"`, `"old" uses`)
+		}
+		wantContent(t, c.Owner, "logs", "now")
+	})
+}
+
+func TestRestoreKeepsTheSafeguardsOfTheInstanceAndOfItsProfiles(t *testing.T) {
+	config := api.ConfigMap{"security.protection.delete": "true", "snapshots.schedule": "@daily", "snapshots.expiry": "2w"}
+	options := api.ConfigMap{"security.acls": "web", "security.acls.default.egress.action": "drop", "security.mac_filtering": "true"}
+	for _, fromProfile := range []bool{false, true} {
+		t.Run(fmt.Sprint("profile=", fromProfile), func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newGroupFixture(t, fixture.Unprepared)
+				s := c.Owner
+				fixture.Must(t, c.power("c1", "stop"))
+				fixture.Must(t, s.Do(c.Context(), "POST", "/1.0/networks", api.NetworksPost{Name: "net0"}, nil))
+				fixture.Must(t, s.Do(c.Context(), "POST", "/1.0/network-acls", map[string]string{"name": "web"}, nil))
+				c.setDevice("c1", "eth0", api.ConfigMap{"type": "nic", "network": "net0", "security.acls.default.ingress.action": "allow"})
+				c.Set(api.ConfigMap{"snapshots.expiry.manual": "1d"})
+				c.Snapshot("c1", "open")
+
+				nic := api.ConfigMap{"type": "nic", "network": "net0"}
+				maps.Copy(nic, options)
+				var put api.InstancePut
+				fixture.Must(t, s.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &put))
+				delete(put.Config, "snapshots.expiry.manual")
+				put.Config["user.later"] = "true"
+				if fromProfile {
+					profile := api.ProfilesPost{Name: "safe"}
+					profile.Config, profile.Devices = config, map[string]api.ConfigMap{"eth0": nic}
+					fixture.Must(t, s.Do(c.Context(), "POST", "/1.0/profiles", profile, nil))
+					put.Profiles = append(put.Profiles, "safe")
+					delete(put.Devices, "eth0")
+				} else {
+					maps.Copy(put.Config, config)
+					put.Devices["eth0"] = nic
+				}
+				c.MustRun("PUT", "/c1", put)
+
+				fixture.Must(t, c.restore("open"))
+				got, devices := s.View().Expand(fixture.InstanceRow(s, "c1"))
+				maps.DeleteFunc(got, func(key, _ string) bool { return state.IsVolatile(key) })
+				if !maps.Equal(got, config) || !maps.Equal(devices["eth0"], nic) {
+					t.Errorf("the configuration is %v, and the NIC %v", got, devices["eth0"])
+				}
+				fixture.RequireMentions(t, c.Run("DELETE", "/c1", nil), "delete protection")
+			})
+		})
+	}
+}

@@ -1,0 +1,45 @@
+package state
+
+import (
+	"maps"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/collect"
+)
+
+// IsWritableVolumeDevice reports whether a device mounts a custom volume, and permits writing to it.
+func IsWritableVolumeDevice(device map[string]string) bool {
+	readOnly, _ := api.ParseBool(device["readonly"])
+	return IsVolumeDevice(device) && !readOnly
+}
+
+// WritableVolumes returns the IDs of the custom volumes that an instance may write to, also through the disks of its profiles.
+func (v *View) WritableVolumes(i *Instance) (ids []string) {
+	for _, attached := range v.AttachedVolumes(i) {
+		isWritable := func(name string) bool { return IsWritableVolumeDevice(attached.Devices[name]) }
+		if slices.ContainsFunc(slices.Sorted(maps.Keys(attached.Devices)), isWritable) {
+			ids = append(ids, attached.Parent)
+		}
+	}
+	return ids
+}
+
+// Writes reports whether an instance may write to a custom volume.
+func (v *View) Writes(i *Instance, volume *Entity) bool {
+	return slices.Contains(v.WritableVolumes(i), volume.ID)
+}
+
+// OtherUsers returns the instances that mount a custom volume, except the one with an ID.
+func (v *View) OtherUsers(volume *Entity, id string) []*Instance {
+	return collect.Filter(v.InstancesOn(volume.Home()), func(i *Instance) bool {
+		return i.ID != id && i.Phase != InstanceDeleting && v.Mounts(i, volume)
+	})
+}
+
+// WithVolume returns a copy of a disk device that mounts the same directory of another custom volume.
+func WithVolume(device map[string]string, pool, name string) map[string]string {
+	device = withVolumeName(device, name)
+	device["pool"] = pool
+	return device
+}

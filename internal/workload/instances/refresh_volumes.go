@@ -1,0 +1,97 @@
+package instances
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"incusd/api"
+	"incusd/internal/host/storage"
+	"incusd/internal/lock"
+	"incusd/internal/state"
+	"incusd/internal/workload/transferconn"
+)
+
+// refreshedVolumes are the locked custom volumes of a copy that its refresh replaces, with their sources at the same positions.
+type refreshedVolumes struct {
+	sources []transferconn.CopiedVolume
+	targets []storage.Target
+	unlocks []func()
+}
+
+// openRefreshedVolumes locks the volumes of some disks of the runner's instance, and pairs them with those of the instance sourceID.
+func (r *runner) openRefreshedVolumes(ctx context.Context, sourceID string, disks []string) (*refreshedVolumes, error) {
+	volumes := new(refreshedVolumes)
+	for _, disk := range disks {
+		if err := volumes.add(ctx, r, sourceID, disk); err != nil {
+			volumes.close()
+			return nil, err
+		}
+	}
+	return volumes, nil
+}
+
+func (v *refreshedVolumes) add(ctx context.Context, r *runner, sourceID, disk string) error {
+	view, source, err := r.find(ctx, sourceID)
+	if err != nil {
+		return err
+	}
+	_, i, err := r.ownedRow()
+	if err != nil {
+		return err
+	}
+	from, to, err := refreshedPair(view, source, i, disk)
+	if err != nil {
+		return err
+	}
+	if n := slices.IndexFunc(v.targets, func(t storage.Target) bool { return t.Volume.ID == to.ID }); n >= 0 {
+		if v.sources[n].ID != from.ID {
+			return api.Errorf(api.BadRequest, "The volume %q cannot be refreshed from two volumes", to.Name).WithHint("name only one of its disks")
+		}
+		return nil
+	}
+	unlock, err := r.cfg.VolumeLocks.Lock(ctx, to.ID, lock.Request{Mode: lock.Exclusive, Purpose: opRefresh})
+	if err != nil {
+		return err
+	}
+	v.unlocks = append(v.unlocks, unlock)
+	if view, i, err = r.loadLinearizably(ctx); err != nil { // the volume may have been renamed before the lock was taken
+		return err
+	}
+	if to, err = view.VolumeBeside(i, to.ID); err != nil {
+		return err
+	}
+	if err := cmp.Or(r.CheckVolumeIdle(view, to, opRefresh, ""), view.CheckNotMoving(to.ID)); err != nil {
+		return err
+	}
+	pool, volume, err := r.cfg.LocalVolume(to)
+	target := storage.Target{Pool: pool, Volume: volume, Seed: &volume}
+	target.Volume.Replace = true
+	v.sources, v.targets = append(v.sources, transferconn.CopiedVolume{ID: from.ID}), append(v.targets, target)
+	return err
+}
+
+// refreshedPair returns the volumes of a disk in a source and in its copy i. It refuses one that is not the copy's alone.
+func refreshedPair(view *state.View, source, i *state.Instance, disk string) (from, to *state.Entity, err error) {
+	if !state.IsVolumeDevice(source.Devices[disk]) || !state.IsVolumeDevice(i.Devices[disk]) {
+		return nil, nil, api.Errorf(api.BadRequest, "The device %.80q is not a disk with a custom volume in both instances", disk).
+			WithHint("remove it from refresh_disks")
+	}
+	if from, err = view.VolumeFor(source, source.Devices[disk]); err != nil {
+		return nil, nil, err
+	}
+	if to, err = view.VolumeFor(i, i.Devices[disk]); err != nil {
+		return nil, nil, err
+	}
+	if others := view.OtherUsers(to, i.ID); len(others) > 0 {
+		return nil, nil, api.Errorf(api.InUse, "The refresh would overwrite the volume %q, which %s uses", to.Name, nameOne(others, i)).
+			WithHint("detach it there first, or keep its content with -d %s,source=%s", disk, i.Devices[disk]["source"])
+	}
+	return from, to, nil
+}
+
+func (v *refreshedVolumes) close() {
+	for _, unlock := range v.unlocks {
+		unlock()
+	}
+}

@@ -1,0 +1,69 @@
+package instances
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"incusd/api"
+	"incusd/internal/collect"
+	"incusd/internal/state"
+)
+
+// keepSafeguards gives the restored row then the safeguards that i has now, from its own settings or from its profiles. A safeguard
+// that the restored profiles do not provide becomes the instance's own.
+//
+// Earlier schedules and retentions could delete the replica or expire backups, so only the current ones count. An earlier protection
+// or ACL that i lacks returns, together with the devices and the files that it has guarded.
+func keepSafeguards(view *state.View, i, then *state.Instance) {
+	config, devices := view.Expand(i)
+	maps.DeleteFunc(then.Config, func(key, _ string) bool {
+		return api.IsSafeguardKey(key) && (config[key] != "" || !strings.HasPrefix(key, "security."))
+	})
+	inherited, restored := view.Expand(then)
+	for key, value := range config {
+		if api.IsSafeguardKey(key) && (i.Config[key] != "" || inherited[key] != value) {
+			then.Config[key] = value
+		}
+	}
+	for name, nic := range restored {
+		if current := currentNIC(devices, restored, name); current != nil {
+			if guarded := withNICSafeguards(nic, current); !maps.Equal(guarded, nic) {
+				collect.Put(&then.Devices, name, guarded)
+			}
+		}
+	}
+}
+
+// currentNIC returns the NIC among the current devices that a restored device replaces: the one of its name, or else one on its network
+// that the restore detaches. It returns nil if there is none.
+func currentNIC(current, restored map[string]map[string]string, name string) map[string]string {
+	nic := restored[name]
+	if nic["type"] != "nic" {
+		return nil
+	}
+	if current[name]["type"] == "nic" {
+		return current[name]
+	}
+	network := func(nic map[string]string) string { return nic["network"] + nic["parent"] }
+	for _, other := range slices.Sorted(maps.Keys(current)) {
+		if current[other]["type"] == "nic" && restored[other]["type"] != "nic" && network(current[other]) == network(nic) {
+			return current[other]
+		}
+	}
+	return nil
+}
+
+// withNICSafeguards returns a copy of a restored NIC with the safeguards of the current one.
+func withNICSafeguards(nic, current map[string]string) map[string]string {
+	nic = maps.Clone(nic)
+	if current[state.ACLsKey] != "" { // an earlier default action could allow what these ACLs reject
+		maps.DeleteFunc(nic, func(key, _ string) bool { return strings.HasPrefix(key, state.ACLsKey) })
+	}
+	for key, value := range current {
+		if api.IsSafeguardOption(key) && value != "" {
+			nic[key] = value
+		}
+	}
+	return nic
+}
