@@ -29,8 +29,6 @@ func (fakeArchives) NativeFormat(storage.Pool) storage.NativeFormat {
 	return storage.NativeFormat{Supported: true}
 }
 
-func (fakeArchives) AtomicSnapshots(storage.Pool) bool { return false }
-
 func (f fakeArchives) ReadVolume(_ context.Context, _ storage.Pool, _ storage.Volume, _ func(), read func(string) error) (err error) {
 	if f.dir != "" {
 		err = read(f.dir)

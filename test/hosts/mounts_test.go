@@ -101,7 +101,7 @@ func TestExportWithoutRoomForItsCopyNamesTheNextStep(t *testing.T) {
 		head -c 140M /dev/zero | incus storage volume file push - small data/big`, "")
 	h.launchScript("c", "true"+readyLoop, "--volume", "small/data:/data")
 	const export = `incus storage volume export small data "$INCUS_DIR/data.tar" --compression none`
-	h.failsWith(export, "(?s)MiB free.*stop the instances of the volume")
+	h.failsWith(export, "(?s)MiB free.*stop the container")
 	h.sh("incus stop --force c; "+export, "exported")
 }
 

@@ -102,12 +102,17 @@ type source struct {
 	pool      storage.Pool
 	volume    storage.Volume
 	snapshots []*state.Snapshot
-	// read calls its argument with the content of the volume at one moment.
-	read func(context.Context, func(path string) error) error
-	// quiesce freezes the writers of the volume if the snapshot of an optimized export needs that.
-	// release thaws them and unlocks an instance.
-	quiesce func(context.Context) (release func(), err error)
-	close   func()
+	content
+	close func()
+}
+
+// content fixes the files of a source; *instances.Export and *volumes.Handle implement it.
+type content interface {
+	// ExcludeWriters reports whether nothing writes to the volume, and then keeps it so until admit is called.
+	ExcludeWriters(ctx context.Context) (admit func(), isIdle bool)
+	Capture(ctx context.Context) (c storage.Captured, release func(), err error)
+	// Quiesce freezes the writers of the volume if its snapshot needs that. release thaws them and unlocks an instance.
+	Quiesce(ctx context.Context) (release func(), err error)
 }
 
 func (e *Export) open(ctx context.Context) (*source, error) {
@@ -117,7 +122,7 @@ func (e *Export) open(ctx context.Context) (*source, error) {
 		if err != nil {
 			return nil, err
 		}
-		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, read: v.Read, quiesce: v.Quiesce, close: v.Close})
+		from := e.describe(v.View, &source{pool: v.Pool, volume: v.Volume, content: v, close: v.Close})
 		from.describeVolume(v.Row)
 		return from, nil
 	}
@@ -125,7 +130,7 @@ func (e *Export) open(ctx context.Context) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, read: i.Read, quiesce: i.Quiesce, close: i.Close})
+	from := e.describe(i.View, &source{pool: i.Pool, volume: i.Volume, content: i, close: i.Close})
 	from.describeInstance(i.View, i.Row)
 	return from, nil
 }
@@ -207,9 +212,26 @@ func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {
 	if from.index.Optimized {
 		return e.writeArchive(ctx, from, to, func(w *format.Writer) error { return e.writeStreams(ctx, from, w) })
 	}
-	return from.read(ctx, func(current string) error {
+	return e.readCurrent(ctx, from, func(current string) error {
 		return e.writeArchive(ctx, from, to, func(w *format.Writer) error { return e.writeFiles(ctx, from, current, w) })
 	})
+}
+
+// readCurrent calls read with the content of a source at one moment. An idle source needs no copy, so a nearly full pool can still
+// be exported.
+func (e *Export) readCurrent(ctx context.Context, from *source, read func(path string) error) error {
+	if admit, isIdle := from.ExcludeWriters(ctx); isIdle {
+		defer admit()
+		return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+	}
+	captured, release, err := from.Capture(ctx)
+	if errors.Is(err, api.DiskFull) {
+		return api.AsError(err).WithHint("free space in the pool, or stop the container: the export of idle files needs no copy")
+	} else if err != nil {
+		return err
+	}
+	defer release()
+	return read(captured.Path)
 }
 
 func (e *Export) writeArchive(ctx context.Context, from *source, to io.Writer, fill func(*format.Writer) error) error {
@@ -265,7 +287,7 @@ func (e *Export) writeStreams(ctx context.Context, from *source, w *format.Write
 	named := collect.Map(from.snapshots, func(snap *state.Snapshot) storage.NamedSnapshot {
 		return storage.NamedSnapshot{Name: snap.Name, ID: snap.ID}
 	})
-	release, err := from.quiesce(ctx)
+	release, err := from.Quiesce(ctx)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package instances
 
 import (
 	"context"
-	"errors"
 
 	"incusd/api"
 	"incusd/internal/host/storage"
@@ -28,30 +27,33 @@ func (e *Export) Quiesce(ctx context.Context) (release func(), err error) {
 	return e.Release, e.lock.quiesce(ctx, e.Pool, e.Volume)
 }
 
-// Read calls read with the directory of the root volume as it was at one moment. That is a capture, unless the container is stopped
-// and has no file session. Then the volume needs no copy, because the lock prevents a start, and new sessions wait.
-func (e *Export) Read(ctx context.Context, read func(path string) error) error {
+// ExcludeWriters reports whether the container is stopped and has no file session. If so, it stays like that until admit is called,
+// which includes Release.
+func (e *Export) ExcludeWriters(ctx context.Context) (admit func(), isIdle bool) {
+	r := e.lock.r
+	if status, err := r.status(r.id); err != nil || status != api.Stopped {
+		return nil, false
+	}
+	admitSessions, err := r.sessions.keepOut(ctx, r.id)
+	if err != nil {
+		return nil, false
+	}
+	return func() { admitSessions(); e.Release() }, true
+}
+
+// Capture captures the root volume, and then calls Release; see storage.Manager.Capture.
+func (e *Export) Capture(ctx context.Context) (c storage.Captured, release func(), err error) {
+	defer e.Release()
 	g, err := e.lock.openGroup(ctx, e.View, e.Row, noVolumes, opCopy)
 	if err != nil {
-		return err
+		return c, nil, err
 	}
 	defer g.close()
-	volumes, freeze := e.lock.r.cfg.Volumes, g.freezer()
-	if freeze == nil {
-		if admit, err := g.sources[0].Exclude(ctx); err == nil {
-			defer admit()
-			return volumes.ReadVolume(ctx, e.Pool, e.Volume, func() { admit(); e.Release() }, read)
-		}
+	captured, release, err := e.lock.r.cfg.Volumes.Capture(ctx, g.sources, g.freezer())
+	if err != nil {
+		return c, nil, err
 	}
-	captured, release, err := volumes.Capture(ctx, g.sources, freeze)
-	if errors.Is(err, api.DiskFull) {
-		return api.AsError(err).WithHint("free space in the pool, or stop the instance, which is then exported without a copy")
-	} else if err != nil {
-		return err
-	}
-	defer release()
-	e.Release()
-	return read(captured[0].Path)
+	return captured[0], release, nil
 }
 
 // OpenExport takes an instance's read lock, and pins its snapshots. It is linearizable.

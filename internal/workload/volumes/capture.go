@@ -2,9 +2,7 @@ package volumes
 
 import (
 	"context"
-	"errors"
 
-	"incusd/api"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/state"
@@ -18,38 +16,32 @@ func (s *Service) Capture(ctx context.Context, id string) (c storage.Captured, r
 		return c, nil, nil, err
 	}
 	defer h.Close()
-	captured, release, err := s.cfg.Storage.Capture(ctx, []storage.CaptureSource{h.source()}, h.freeze)
-	if err != nil {
-		return c, nil, nil, err
-	}
-	return captured[0], h.Row, release, nil
+	c, release, err = h.Capture(ctx)
+	return c, h.Row, release, err
 }
 
-// Read calls read with the content of the volume as it was at one moment; see storage.Manager.ReadVolume for path. That is a
-// capture, unless no container has the volume mounted. Then the volume needs no copy, because writers and starts wait.
-func (h *Handle) Read(ctx context.Context, read func(path string) error) error {
+// Capture is Service.Capture for a volume that is open.
+func (h *Handle) Capture(ctx context.Context) (c storage.Captured, release func(), err error) {
+	captured, release, err := h.service.cfg.Storage.Capture(ctx, []storage.CaptureSource{h.source()}, h.freeze)
+	if err != nil {
+		return c, nil, err
+	}
+	return captured[0], release, nil
+}
+
+// ExcludeWriters reports whether no container has the volume mounted. If so, starts and file sessions wait until admit is called,
+// which may be done more than once.
+func (h *Handle) ExcludeWriters(ctx context.Context) (admit func(), isIdle bool) {
 	cfg := &h.service.cfg
 	admit, err := cfg.Locks.Lock(ctx, h.Row.ID, lock.Request{Mode: lock.Quiesce, Purpose: h.purpose})
 	if err != nil {
-		return err
+		return nil, false
 	}
-	defer admit()
-	users, err := cfg.Instances.VolumeUsers(cfg.Store.Local().View, h.Row)
-	if err != nil {
-		return err
+	if users, err := cfg.Instances.VolumeUsers(cfg.Store.Local().View, h.Row); err != nil || len(users) > 0 {
+		admit()
+		return nil, false
 	}
-	if len(users) == 0 {
-		return cfg.Storage.ReadVolume(ctx, h.Pool, h.Volume, admit, read)
-	}
-	admit()
-	captured, release, err := cfg.Storage.Capture(ctx, []storage.CaptureSource{h.source()}, h.freeze)
-	if errors.Is(err, api.DiskFull) {
-		return api.AsError(err).WithHint("free space in the pool, or stop the instances of the volume, which is then exported without a copy")
-	} else if err != nil {
-		return err
-	}
-	defer release()
-	return read(captured[0].Path)
+	return admit, true
 }
 
 func (h *Handle) source() storage.CaptureSource {
