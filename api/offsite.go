@@ -14,6 +14,13 @@ const (
 	BackupsBefore     = "backups.before"
 )
 
+// RepositoryDefaultSchedule is the key of the default repository for the schedule of the instances and custom volumes that have no
+// backups.schedule. DefaultBackupSchedule applies while that key is unset.
+const (
+	RepositoryDefaultSchedule = "default.schedule"
+	DefaultBackupSchedule     = "@daily"
+)
+
 // A BackupConnection locates and opens a restic repository. No response contains one.
 type BackupConnection struct {
 	URL      string `json:"url"`
@@ -42,13 +49,18 @@ type BackupRepositoriesPost struct {
 	MustExist bool `json:"must_exist,omitempty" yaml:"must_exist,omitempty"`
 }
 
-// A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name and description.
+// A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name, its description,
+// and whether it is the default.
 type BackupRepository struct {
 	BackupRepositoryPut `yaml:",inline"`
 	Name                string `json:"name" yaml:"name"`
 	// URL has no credentials. ID is the one that restic has given the repository.
 	URL string `json:"url" yaml:"url"`
 	ID  string `json:"id" yaml:"id"`
+	// Default is true for the repository that backs up everything without a repository or a schedule of its own.
+	Default bool `json:"default" yaml:"default"`
+	// Vanished counts the backups that the cluster has not deleted, but that are gone. See RepositoryAcknowledge.
+	Vanished int `json:"vanished,omitempty" yaml:"vanished,omitempty"`
 	// Paused is true while the cluster only reads from the repository, as it does after a restore of the cluster.
 	Paused bool `json:"paused" yaml:"paused"`
 	// RestoredFrom is the time of the cluster backup whose restore has paused the repository.
@@ -63,14 +75,17 @@ type BackupRepository struct {
 	Problems []string `json:"problems" yaml:"problems"`
 }
 
-// Actions of a BackupRepositoryStatePost. The last three start an operation.
+// Actions of a BackupRepositoryStatePost. The last four start an operation.
 const (
 	RepositoryConfirm       = "confirm"
 	RepositoryPause         = "pause"
 	RepositoryResume        = "resume"
+	RepositoryMakeDefault   = "default"
 	RepositoryBackUpCluster = "back-up-cluster"
 	RepositoryPrune         = "prune"
 	RepositoryVerify        = "verify"
+	// RepositoryAcknowledge gives up the backups that have vanished. The operation's metadata have their number under "acknowledged".
+	RepositoryAcknowledge = "acknowledge"
 )
 
 // BackupRepositoryStatePost is the body of POST /1.0/backup-repositories/NAME/state.
@@ -86,6 +101,8 @@ const (
 	BackupOfInstance = "instance"
 	BackupOfVolume   = "volume"
 	BackupOfCluster  = "cluster"
+	// BackupOfImage has the fingerprint as its SubjectID, and no project.
+	BackupOfImage = "image"
 )
 
 // A BackupSubject identifies an instance or a custom volume.
@@ -110,6 +127,9 @@ type OffsiteBackup struct {
 	// Size is that of the files, and Added what the backup has added to the repository, in bytes.
 	Size  int64 `json:"size" yaml:"size"`
 	Added int64 `json:"added" yaml:"added"`
+	// OmittedDisks names the disks with a writable host path that the instance had, and that are not excluded. The backup lacks their
+	// data, and is therefore incomplete.
+	OmittedDisks []string `json:"omitted_disks,omitempty" yaml:"omitted_disks,omitempty"`
 	// Foreign is true if another cluster has written the backup.
 	Foreign bool `json:"foreign,omitempty" yaml:"foreign,omitempty"`
 	// Predecessor is true if the backup is from a cluster that this one was rebuilt or recovered from. Among the defaults of several
@@ -182,10 +202,17 @@ type BackupStatus struct {
 	Location      string `json:"location" yaml:"location"`
 	// Origins has the subject IDs of the instances or volumes that it was restored from. Their backups count as its own.
 	Origins []string `json:"origins,omitempty" yaml:"origins,omitempty"`
-	// Repository, Schedule and Excluded are the values of its configuration keys.
+	// Repository, Schedule and Excluded are the values of its configuration keys, or else those that the default repository supplies.
 	Repository string `json:"repository" yaml:"repository"`
 	Schedule   string `json:"schedule" yaml:"schedule"`
 	Excluded   bool   `json:"excluded" yaml:"excluded"`
+	// DefaultSchedule is true if Schedule is that of the default repository. An attached volume that is backed up with its instance
+	// has no default schedule.
+	DefaultSchedule bool `json:"default_schedule,omitempty" yaml:"default_schedule,omitempty"`
+	// Keep is the retention of the backups that Schedule takes; empty if they all stay.
+	Keep string `json:"keep,omitempty" yaml:"keep,omitempty"`
+	// OmittedDisks names the disks with a writable host path that are not excluded. They make the instance's backups incomplete.
+	OmittedDisks []string `json:"omitted_disks,omitempty" yaml:"omitted_disks,omitempty"`
 	// VolumeIDs are the attached custom volumes that a backup of an instance includes.
 	VolumeIDs []string `json:"volume_ids,omitempty" yaml:"volume_ids,omitempty"`
 	// Unprotected is true if there is a repository, and the subject is neither excluded nor backed up by a schedule: its own, or

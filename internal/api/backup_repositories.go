@@ -65,18 +65,18 @@ func repositoryPart(r api.BackupRepository) api.BackupRepositoryPut { return r.B
 func repositoryTag(r api.BackupRepository) any { return r.BackupRepositoryPut }
 
 // showRepository returns what the caller may see of a repository.
-func (s *Server) showRepository(c *call, r *state.BackupRepository) api.BackupRepository {
+func (s *Server) showRepository(c *call, view *raftstore.View, r *state.BackupRepository) api.BackupRepository {
 	if c.caller.kind == RestrictedClient {
 		put := api.BackupRepositoryPut{Description: r.Description, Config: api.ConfigMap{}}
-		return api.BackupRepository{BackupRepositoryPut: put, Name: r.Name, Problems: []string{}}
+		return api.BackupRepository{BackupRepositoryPut: put, Name: r.Name, Default: r.IsDefault(), Problems: []string{}}
 	}
-	return backups.Show(r, s.cfg.Now())
+	return backups.Show(view.View, r, s.cfg.Now())
 }
 
 // repositoriesGet lists the backup repositories: GET /1.0/backup-repositories.
 func (s *Server) repositoriesGet(c *call, view *raftstore.View) (reply, error) {
 	return listed(c, view, view.BackupRepositories(), (*state.BackupRepository).URL,
-		func(r *state.BackupRepository) api.BackupRepository { return s.showRepository(c, r) })
+		func(r *state.BackupRepository) api.BackupRepository { return s.showRepository(c, view, r) })
 }
 
 // repositoriesPost adds a backup repository: POST /1.0/backup-repositories.
@@ -86,7 +86,7 @@ func (s *Server) repositoriesPost(c *call, post api.BackupRepositoriesPost) (rep
 
 // repositoryGet shows a backup repository: GET /1.0/backup-repositories/NAME.
 func (s *Server) repositoryGet(c *call, view *raftstore.View, r *state.BackupRepository) (reply, error) {
-	shown := s.showRepository(c, r)
+	shown := s.showRepository(c, view, r)
 	return ok(view, shown).tag(repositoryTag(shown)), nil
 }
 
@@ -121,12 +121,23 @@ func (s *Server) repositoryAct(
 	service := s.cfg.Backups
 	var task operations.Task
 	var description string
+	var done func() map[string]any
 	var err error
 	switch post.Action {
 	case api.RepositoryConfirm:
 		return empty, service.ConfirmKit(c.Context(), r, c.caller.requestor())
 	case api.RepositoryPause, api.RepositoryResume:
 		return empty, service.SetPaused(c.Context(), r, post.Action == api.RepositoryPause, c.caller.requestor())
+	case api.RepositoryMakeDefault:
+		return empty, service.MakeDefault(c.Context(), r, c.caller.requestor())
+	case api.RepositoryAcknowledge:
+		var count int
+		description, err = "Acknowledging vanished backups", r.CheckWritable()
+		task = func(ctx context.Context, progress operations.Progress) (err error) {
+			count, err = service.Acknowledge(ctx, r.Ref(), progress.Under(backups.ProgressKey))
+			return err
+		}
+		done = func() map[string]any { return map[string]any{"acknowledged": count} }
 	case api.RepositoryBackUpCluster:
 		description, err = "Backing up the cluster state", r.CheckWritable()
 		task = func(ctx context.Context, progress operations.Progress) error {
@@ -140,12 +151,12 @@ func (s *Server) repositoryAct(
 		task, err = service.PrepareVerify(view.View, r, post)
 	default:
 		err = api.Errorf(api.BadRequest, "Unknown action %.40q", post.Action).
-			WithHint("use confirm, pause, resume, back-up-cluster, prune or verify")
+			WithHint("use confirm, pause, resume, default, back-up-cluster, prune, verify or acknowledge")
 	}
 	if err != nil {
 		return reply{}, err
 	}
-	return s.runOffsite(c, "", description, map[string][]string{"backup_repositories": {r.URL()}}, task, nil)
+	return s.runOffsite(c, "", description, map[string][]string{"backup_repositories": {r.URL()}}, task, done)
 }
 
 // runOffsite starts an operation that shows its progress, and that its requestor can cancel. done, if set, runs after a success, and

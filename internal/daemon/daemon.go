@@ -396,9 +396,10 @@ func (d *Daemon) buildServices() error {
 	d.buildRollouts()
 	d.backups = backups.New(backups.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
-		Placement: d.placement,
-		Refills:   d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
+		Placement: d.placement, Images: d.images,
+		Refills: d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
 	})
+	d.images.UseBackups(d.backups)
 	facts.Firewall = network.Firewall()
 	if d.host.LXCVersion != "" {
 		facts.Driver, facts.DriverVersion = "lxc", d.host.LXCVersion

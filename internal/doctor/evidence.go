@@ -10,7 +10,6 @@ import (
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/workload/backups"
 	"incusd/internal/workload/entities"
 )
 
@@ -103,7 +102,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	for _, w := range view.OpenWarnings(state.WarnBackupRepository) {
 		e.BackupRepositories = append(e.BackupRepositories, w.Message)
 	}
-	e.Unscheduled = collect.Map(backups.Unprotected(view.View), view.DescribeRecord)
+	addBackupCoverage(&e, view.View)
 	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
 		if n.IsOverlay() {

@@ -13,8 +13,8 @@ import (
 // MaxBackupRepositories bounds the repositories of a cluster.
 const MaxBackupRepositories = 16
 
-// A BackupRepository is a restic repository outside the cluster. The repository itself lists the backups; the state has only
-// the latest results, so it does not grow with them.
+// A BackupRepository is a restic repository outside the cluster. The repository itself lists the backups; the state has
+// the latest results, and an inventory of IDs.
 type BackupRepository struct {
 	// ID is the one that restic has given the repository.
 	ID          string               `json:"id"`
@@ -32,6 +32,13 @@ type BackupRepository struct {
 	Cluster     BackupOutcome     `json:"cluster,omitzero"`
 	Window      BackupWindow      `json:"window,omitzero"`
 	Maintenance BackupMaintenance `json:"maintenance,omitzero"`
+	// AddedAt tells the backups since the repository was added from earlier ones. It is zero if release 0.5.0 or earlier has added it.
+	AddedAt time.Time `json:"added_at,omitzero"`
+	// DefaultSince is when it became the default repository; zero for the others.
+	DefaultSince time.Time `json:"default_since,omitzero"`
+	// Inventoried says that its backups have been listed for the inventory. Vanished counts those that the latest list has lacked.
+	Inventoried bool `json:"inventoried,omitempty"`
+	Vanished    int  `json:"vanished,omitempty"`
 }
 
 // Format implements fmt.Formatter. It leaves out the secrets.
@@ -89,6 +96,7 @@ var backupRepositoryCommands = []command{
 	declare(KindBackupRepositoryCreate, FeatureOffsiteBackups, applyBackupRepositoryCreate, requireAdmin),
 	declare(KindBackupRepositoryUpdate, FeatureOffsiteBackups, applyBackupRepositoryUpdate, requireAdmin),
 	declare(KindBackupRepositoryDelete, FeatureOffsiteBackups, applyBackupRepositoryDelete, requireAdmin),
+	declare(KindBackupRepositoryDefault, FeatureDefaultBackups, applyBackupRepositoryDefault, requireAdmin),
 }
 
 // BackupRepositoryCreate is the body of "backup-repository.create".
@@ -131,7 +139,14 @@ func applyBackupRepositoryCreate(tx *transaction, b *BackupRepositoryCreate) (an
 	}
 	r := &BackupRepository{ID: b.ID, Name: b.Name, Description: b.Description, Config: b.Config, Connection: b.Connection}
 	r.Maintenance.LastRun = tx.now
+	if tx.has(FeatureDefaultBackups) {
+		r.AddedAt = tx.now
+		if len(tx.view().BackupRepositories()) == 0 {
+			r.DefaultSince = tx.now
+		}
+	}
 	backupRepositoryTable.put(tx, r)
+	tx.followRepositories()
 	tx.emit("backup-repository-created", r.URL(), nil)
 	return nil, nil
 }
@@ -202,6 +217,9 @@ func applyBackupRepositoryUpdate(tx *transaction, b *BackupRepositoryUpdate) (an
 		r.Superseded = b.Superseded
 	}
 	backupRepositoryTable.put(tx, r)
+	if b.Settings != nil && r.IsDefault() {
+		tx.followRepositories()
+	}
 	tx.emit("backup-repository-updated", r.URL(), nil)
 	return nil, nil
 }
@@ -211,8 +229,16 @@ func applyBackupRepositoryDelete(tx *transaction, b *BackupRepositoryRef) (any, 
 	if err != nil {
 		return nil, err
 	}
+	if r.IsDefault() && len(tx.view().BackupRepositories()) > 1 {
+		return nil, api.Errorf(api.InUse, "The backup repository %q is the default", r.Name).
+			WithHint("first make another one the default: incus backup repo default NAME")
+	}
 	statuses := tx.view().BackupStatuses()
-	if n := slices.IndexFunc(statuses, func(s *BackupStatus) bool { return s.Repository == r.Name }); n >= 0 {
+	namesIt := func(s *BackupStatus) bool {
+		p, _ := subjectByID(tx.Txn, s.Subject)
+		return s.Repository == r.Name && (!r.IsDefault() || p.Config[api.BackupsRepository] == r.Name)
+	}
+	if n := slices.IndexFunc(statuses, namesIt); n >= 0 {
 		user, _ := subjectByID(tx.Txn, statuses[n].Subject)
 		return nil, api.Errorf(api.InUse, "The backup repository %q is used by the %s in project %q", r.Name, user, user.Project).
 			WithHint("unset %s there or in its profile; incus backup status --all-projects lists all users", api.BackupsRepository)
@@ -223,6 +249,8 @@ func applyBackupRepositoryDelete(tx *transaction, b *BackupRepositoryRef) (any, 
 		}
 	}
 	backupRepositoryTable.drop(tx, r)
+	tx.dropBackupInventory(r)
+	tx.followRepositories()
 	tx.emit("backup-repository-deleted", r.URL(), nil)
 	return nil, nil
 }

@@ -48,11 +48,15 @@ func (o BackupOutcome) withLatest(latest BackupOutcome) BackupOutcome {
 }
 
 // A BackupStatus is the progress of the backups of an instance or custom volume, its subject. Apply maintains the row while the
-// subject has backups.repository or backups.schedule, so a run that is due during downtime is known, and while it has Others.
+// subject has a repository or a schedule, so a run that is due during downtime is known, and while it has Others.
 type BackupStatus struct {
 	Subject    string `json:"subject"`
 	Repository string `json:"repository,omitempty"`
 	Schedule   string `json:"schedule,omitempty"`
+	// IsDefault says that Schedule is that of the default repository.
+	IsDefault bool `json:"default,omitempty"`
+	// IsDue asks for the first backup in Repository before the schedule does.
+	IsDue bool `json:"due,omitempty"`
 	// LastRun is the time of the latest successful backup or, if that is later, when the schedule came into force.
 	LastRun time.Time `json:"last_run"`
 	// BackupOutcome is that in Repository. Others has those in the other repositories by name, without failures.
@@ -73,9 +77,17 @@ func (s *BackupStatus) In(repository string) BackupOutcome {
 
 // LastBackup returns the time of the latest backup in Repository or, if that is not set, in any repository.
 func (s *BackupStatus) LastBackup() time.Time {
+	if s.Repository != "" {
+		return s.Time
+	}
+	return s.LastBackupAnywhere()
+}
+
+// LastBackupAnywhere returns the time of the latest backup in any repository.
+func (s *BackupStatus) LastBackupAnywhere() time.Time {
 	latest := s.Time
 	for _, repository := range slices.Sorted(maps.Keys(s.Others)) {
-		if taken := s.Others[repository].Time; s.Repository == "" && taken.After(latest) {
+		if taken := s.Others[repository].Time; taken.After(latest) {
 			latest = taken
 		}
 	}
@@ -122,16 +134,13 @@ func (tx *transaction) followBackups(id string, p Subject) {
 	if !tx.has(FeatureOffsiteBackups) {
 		return
 	}
-	next := &BackupStatus{Subject: id, LastRun: tx.now}
-	if !ExcludesBackups(p.Config) {
-		next.Repository, next.Schedule = p.Config[api.BackupsRepository], p.Config[api.BackupsSchedule]
-	}
+	next := tx.backupPlan(id, p)
 	switch old, exists := backupStatusTable.get(tx.Txn, primary, id); {
 	case !exists, p.ID == "":
-	case old.Repository == next.Repository && old.Schedule == next.Schedule:
+	case old.Repository == next.Repository && old.Schedule == next.Schedule && old.IsDefault == next.IsDefault:
 		return
 	case old.Repository == next.Repository:
-		next.BackupOutcome, next.Others = old.BackupOutcome, old.Others
+		next.BackupOutcome, next.Others, next.IsDue = old.BackupOutcome, old.Others, old.IsDue
 	case tx.has(FeatureBackupOutcomes):
 		for _, r := range tx.view().BackupRepositories() {
 			next = next.with(r.Name, old.In(r.Name))
@@ -179,6 +188,16 @@ func (v *View) CheckBackupKeys(before, after map[string]string, isNew bool) erro
 	return nil
 }
 
+// CheckBackupOptions rejects backups.exclude on a disk while a member would not know that option.
+func (v *View) CheckBackupOptions(devices map[string]api.ConfigMap) error {
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if devices[name][api.BackupsExclude] != "" && !v.Has(FeatureDefaultBackups) {
+			return api.Errorf(api.UpgradeUnfinished, "A disk cannot have the option %q until all members are upgraded", api.BackupsExclude)
+		}
+	}
+	return nil
+}
+
 // ProjectBackupTag returns what marks the backups of a project; "" before its first backup. Unlike its name, the tag is never
 // reused.
 func (v *View) ProjectBackupTag(name string) string {
@@ -201,13 +220,15 @@ var backupStatusCommands = []command{
 	declare(KindBackupRecord, FeatureOffsiteBackups, applyBackupRecord, requireAdmin),
 	declare(KindBackupCorrect, FeatureBackupOutcomes, applyBackupCorrect, requireAdmin),
 	declare(KindBackupTag, FeatureOffsiteBackups, applyBackupTag, requireAdmin),
+	declare(KindBackupInventory, FeatureBackupInventory, applyBackupInventory, requireAdmin),
 }
 
-// BackupRecord is the body of "backup.record": an attempt at a backup has ended. It has no effect if Member no longer has the
-// subject. If the subject has another repository or none, only a success is recorded, and only with FeatureBackupOutcomes.
+// BackupRecord is the body of "backup.record": an attempt at a backup has ended. If the subject has another repository or none,
+// only a success is recorded, and only with FeatureBackupOutcomes. If Member no longer has the subject, only a success is recorded, only
+// with FeatureBackupInventory, and not in place of a later one.
 type BackupRecord struct {
 	BackupRepositoryRef
-	// Subject is empty for the cluster state.
+	// Subject is as in a BackupSeries.
 	Subject string        `json:"subject,omitempty"`
 	Member  string        `json:"member"`
 	Attempt BackupOutcome `json:"attempt"`
@@ -226,33 +247,49 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	isInventoried := b.Attempt.Failure == "" && tx.has(FeatureBackupInventory)
+	if isInventoried {
+		taken := RecordedBackup{ID: ShortBackupID(b.Attempt.Snapshot), Time: b.Attempt.Time.Unix()}
+		tx.changeBackupSeries(r, BackupSeriesChange{Subject: b.Subject, Add: []RecordedBackup{taken}})
+	}
 	if b.Subject == "" {
 		r.Cluster = r.Cluster.after(b.Attempt)
 		backupRepositoryTable.put(tx, r)
 		return nil, nil
 	}
-	p, _ := subjectByID(tx.Txn, b.Subject)
-	if p.MemberID != b.Member {
+	p, exists := subjectByID(tx.Txn, b.Subject)
+	isOwner := p.MemberID == b.Member
+	if !isOwner && !(exists && isInventoried) {
 		return nil, nil
 	}
-	if old, ok := backupStatusTable.get(tx.Txn, primary, b.Subject); ok && old.Repository == r.Name {
-		next := *old
-		next.BackupOutcome = old.after(b.Attempt)
-		if b.Attempt.Failure == "" {
-			next.LastRun = b.Attempt.Time
+	hasSucceeded := b.Attempt.Failure == "" && tx.has(FeatureBackupOutcomes)
+	for _, id := range append([]string{b.Subject}, b.Volumes...) {
+		status, ok := backupStatusTable.get(tx.Txn, primary, id)
+		if !isOwner && status.In(r.Name).Time.After(b.Attempt.Time) {
+			continue
 		}
-		backupStatusTable.put(tx, &next)
+		// The default schedule of a volume is served by the backups of its instances.
+		if ok && status.Repository == r.Name && (id == b.Subject || status.IsDefault && hasSucceeded) {
+			backupStatusTable.put(tx, status.afterRun(b.Attempt))
+		}
+		if hasSucceeded {
+			tx.setLatestBackup(id, r.Name, b.Attempt)
+		}
 	}
-	if b.Attempt.Failure != "" || !tx.has(FeatureBackupOutcomes) {
-		return nil, nil
-	}
-	for _, subject := range append([]string{b.Subject}, b.Volumes...) {
-		tx.setLatestBackup(subject, r.Name, b.Attempt)
-	}
-	if b.Scheduled {
+	if hasSucceeded && b.Scheduled {
 		tx.auditScheduledBackup(p, r.Name, b.Attempt.Snapshot)
 	}
 	return nil, nil
+}
+
+// afterRun returns a copy of s after an attempt at a backup in its own repository.
+func (s *BackupStatus) afterRun(attempt BackupOutcome) *BackupStatus {
+	next := *s
+	next.BackupOutcome = s.after(attempt)
+	if attempt.Failure == "" {
+		next.LastRun, next.IsDue = attempt.Time, false
+	}
+	return &next
 }
 
 // auditScheduledBackup replaces the entry of a subject's previous scheduled backup. If every backup kept its entry, a frequent

@@ -255,6 +255,8 @@ func samples() []sample {
 		{KindBackupWindow, 1, BackupWindowChange{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Member: "id1", Close: true, Maintenance: &BackupMaintenance{Checks: 1, Damage: "pack 1", Misfits: []BackupMisfit{{"s1", "i1", 1, true}}}}},
 		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}, Volumes: []string{"v1"}, Scheduled: true}},
 		{KindBackupCorrect, 1, BackupCorrect{BackupRepositoryRef{"offsite", "r1"}, []BackupCorrection{{Subject: "i1", Expect: "s2", Latest: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}}}}},
+		{KindBackupRepositoryDefault, 1, BackupRepositoryRef{"offsite", "r1"}},
+		{KindBackupInventory, 1, BackupInventoryUpdate{BackupRepositoryRef{"offsite", "r1"}, []BackupSeriesChange{{"i1", "web", []RecordedBackup{{"s2", 1}}, []string{"s1"}}}, 1, true, true}},
 		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
 		{KindLineageAdd, 1, LineageAdd{Subject: "i2", Origin: "i1", BackupTime: start, Diverged: true}},
 		{KindRolloutStart, 1, RolloutStart{RolloutOrder: RolloutOrder{

@@ -133,6 +133,7 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 	tx.forgetMoves()
 	tx.forgetReplicas(self.ID)
 	tx.forgetRollout("a quorum recovery", true)
+	tx.forgetBackupInventories()
 	for _, m := range membersIn(tx.Txn, MemberActive) {
 		tx.fence(m, self, b.Incarnation)
 	}
@@ -275,6 +276,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	tx.forgetReplicas("")
 	tx.forgetRollout("a restore", false)
 	tx.pauseBackupRepositories(b.BackupTime)
+	tx.forgetBackupInventories()
 	m := firstMember(tx, b.Member)
 	if c.Enabled {
 		m.Name, m.Address = b.Name, b.Address

@@ -43,6 +43,8 @@ type counts struct {
 	rows map[string]int
 	// The others are numbers of rows of one sort.
 	tokens, tombstones, entities, volumes, requests int
+	// recordedBackups is the total length of all BackupSeries.
+	recordedBackups int
 	// These are in bytes. configSize covers all keys and values of the configuration.
 	configSize, resultBytes, snapshotBytes, audit, restrictedAudit int
 }
@@ -72,7 +74,7 @@ var tables = append([]anyTable{
 	forwardTable, profileTable, attemptTable, warningTable, recoveryTable, retiredTable, removedTable, requestTable{},
 	overlayTable, endpointTable, imageTable, imageFileTable, imageAliasTable, instanceTable, snapshotTable,
 	scheduleTable, moveTable, replicationTable, cleanupTable, divergedTable, mainAudit, restrictedAudit,
-	hostAddressTable, backupRepositoryTable, backupStatusTable, lineageTable, lossTable, rolloutTable,
+	hostAddressTable, backupRepositoryTable, backupStatusTable, lineageTable, lossTable, rolloutTable, backupSeriesTable,
 }, objectTables()...)
 
 func newDB() *memdb.MemDB {

@@ -54,6 +54,7 @@ var limits = map[string]string{
 	"Network forward, as JSON": size(state.MaxForwardRow),
 	"Backup repositories":      number(state.MaxBackupRepositories),
 	"Webhooks":                 number(config.MaxWebhooks),
+	"Backups whose IDs are recorded for [verification](backups.md#verification)":          number(state.MaxRecordedBackups),
 	"Lost instances and volumes; those that were restored or dismissed are evicted first": number(state.MaxLosses),
 	"Events waiting for a webhook, per member; the oldest are dropped":                    number(webhook.QueueLength),
 	"Cluster groups":                                             number(state.MaxGroups),

@@ -16,10 +16,18 @@ func TestManualBackups(t *testing.T) {
 	m.on("server1").sh(`for v in www archive; do incus storage volume create local $v; done
 		incus launch debian/13 web; incus storage volume attach local www web /srv; incus create debian/13 scratch
 		incus exec web -- sh -c 'echo hello >/srv/index.html'`, "")
+	m.before["Schedules"] = func() { m.on("server1").awaitFirstBackups() }
 	m.before["incus backup restore web 4f2a9c1e"] = func() {
 		m.replace["4f2a9c1e"] = m.on("server1").sh("incus backup list web -f csv -c i", "")
 	}
 	m.run()
+}
+
+// awaitFirstBackups waits for the backups that a new default repository starts, if the cluster has an image.
+func (h *host) awaitFirstBackups() {
+	h.t.Helper()
+	h.await("incus backup status --all-projects -f csv -c bm | grep -v excluded | grep -c ^, || true", "^0$")
+	h.await("incus backup list -f csv -c t 2>/dev/null | grep -e image -e cluster", `image\n(cluster\n)*cluster$`)
 }
 
 const backupIDPattern = `\b[0-9a-f]{8}\b`
@@ -32,8 +40,10 @@ func TestDefectsOfRealBackups(t *testing.T) {
 	h := newBackupLab(t).host("server1", "192.0.2.101")
 	servers.Need(t, "restic")
 	repository, kit := filepath.Join(h.state, "repository"), filepath.Join(h.state, "kit.txt")
-	h.sh(`incus storage create local btrfs size=1GiB; incus storage volume create local data size=20MiB backups.keep=last=1
+	h.sh(`incus storage create local btrfs size=1GiB
+		incus storage volume create local data size=20MiB backups.keep=last=1 backups.schedule=@never
 		incus backup repo add offsite `+repository+" --kit "+kit, "")
+	h.await("incus backup list -f csv -c t 2>/dev/null", "^cluster$")
 	volume := h.inPool("custom/default_data")
 	const (
 		backUp = "incus backup create --volume local/data; "

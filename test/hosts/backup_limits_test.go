@@ -25,6 +25,7 @@ func TestTenantsBackupsHarmNoOtherProject(t *testing.T) {
 		incus project create red -c features.images=false -c restricted=true -c restricted.backups=allow -c limits.disk=200MiB
 		incus profile device add default root disk path=/ pool=local size=30MiB --project red; incus create tiny s --project red
 		incus backup repo add offsite `+filepath.Join(h.state, "repository")+" --kit "+filepath.Join(h.state, "kit.txt"), "")
+	h.awaitFirstBackups()
 	h.sh("incus file push - s/red --project red </dev/null", "")
 	inRoot := func(script string) { h.sh("cd "+h.rootOf("/red")+"; "+script, "") }
 	const backUp = "incus backup create s --repo offsite --project red"

@@ -86,8 +86,8 @@ func TestRebuildLostCluster(t *testing.T) {
 	before := one.sh(identities, `^db,RUNNING,10\.9\.0\..*\nweb,RUNNING,10\.9\.0\.`)
 
 	one.incus(storage.addCommand(kit)...)
-	one.sh(`incus profile set default backups.repository=offsite backups.schedule=@daily backups.keep="daily=7 weekly=4"
-		incus backup create --all`, "cluster state created")
+	one.awaitFirstBackups()
+	one.sh("incus backup create --all", "cluster state created")
 
 	one.incus("stop", "--all", "--force") // a server without a network would wait for their shutdown
 	for _, h := range members {
@@ -107,7 +107,7 @@ func TestRebuildLostCluster(t *testing.T) {
 
 	fresh.sh("incus cluster doctor", "not_returned")
 	fresh.sh("for m in server2 server3; do incus cluster remove $m --force --yes; done; incus backup repo resume offsite", "")
-	fresh.sh("incus backup create web >/dev/null; incus backup list web -f csv -c nt", "^web,instance\nweb,instance$")
+	fresh.sh("incus backup create web >/dev/null; incus backup list web -f csv -c nt", "^(web,instance\n){2,}web,instance$")
 	client.sh(fetch("192.0.2.50"), "^the first order$")
 }
 
@@ -122,8 +122,9 @@ func TestBackupsOfOneServer(t *testing.T) {
 		_, _ = h.try("incus delete --force web; incusd shutdown")
 	})
 	h.sh(`incus storage create local btrfs size=1GiB; incus image import --alias tiny `+servers.TinyImage(t)+`
-		incus create tiny web -s local -c backups.before='echo dump >/data/dump'
-		for v in data spare; do incus storage volume create local $v; done; incus storage volume attach local data web /data
+		incus create tiny web -s local -c backups.before='echo dump >/data/dump' -c backups.schedule=@never
+		for v in data spare; do incus storage volume create local $v backups.schedule=@never; done
+		incus storage volume attach local data web /data
 		incus start web; echo old | incus storage volume file push - local spare/marker`, "")
 	h.incus(storage.addCommand(filepath.Join(client.state, "kit.txt"))...)
 	h.plantFiles(h.rootOf("/bin"))

@@ -23,6 +23,7 @@ func (m *manual) backedUp() *manual {
 			incus config device add $i data disk pool=local source=data path=/data; incus exec $i -- sh -c "echo $i >/data/owner"
 		done`, "")
 	m.on("server1").incus(m.on("client").serveREST().addCommand(filepath.Join(m.work, "kit.txt"))...)
+	m.on("server1").awaitFirstBackups()
 	m.on("server1").sh("incus backup repo confirm offsite; incus backup create --all", "cluster state created")
 	return m
 }

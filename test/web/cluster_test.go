@@ -76,7 +76,8 @@ func killContainers(all []*servers.Server) {
 func addRepository(s *servers.Server) {
 	servers.Need(s.T, "restic")
 	dir := s.T.TempDir()
-	s.Incus("backup", "repo", "add", "offsite", filepath.Join(dir, "repository"), "--kit", filepath.Join(dir, "kit"))
+	const rare = "default.schedule=0 0 29 2 *" // no daily run may fall into a test
+	s.Incus("backup", "repo", "add", "offsite", filepath.Join(dir, "repository"), rare, "--kit", filepath.Join(dir, "kit"))
 }
 
 // trustServer lets the programs that start afterwards trust a certificate in PEM format.

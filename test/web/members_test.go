@@ -89,13 +89,13 @@ func TestMembersAreMaintainedAndRemoved(t *testing.T) {
 func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	all := newCluster(t, 3, 3)
 	s := all[0]
+	addRepository(s) // later containers have no backup before their first scheduled run
 	s.Incus("launch", "tiny", "db", "--target", "m1")
 	s.Incus("create", "tiny", "plain", "--target", "m1")
 	s.Incus("storage", "volume", "create", "local", "archive", "--target", "m2")
 	s.Incus("create", "tiny", "lonely", "--target", "m2")
 	s.Incus("create", "tiny", "saved", "--target", "m2")
-	addRepository(s)
-	s.Incus("backup", "create", "saved", "--repo", "offsite") // without backups.repository
+	s.Incus("backup", "create", "saved")
 	b := administrator(s)
 	b.sees(".problems", `db\s+No replica`)
 	b.visit("containers?show=no-backup")

@@ -70,12 +70,12 @@ func suggestionsAndFindingsAreAcknowledged(i inspector, s *servers.Server) {
 	want(s, "no-backup", "config get steady user.acknowledged")
 
 	addRepository(s)
-	s.Incus("storage", "volume", "create", "local", "first", "--target", "m1")
+	s.Incus("storage", "volume", "create", "local", "first", "backups.schedule=@never", "--target", "m1")
 	i.visit("")
 	i.act("Acknowledge first: No regular backups", "for 30 days")
 	const volumes = `.problems td > a[href*="/volumes/"]`
 	i.sees(volumes, "^$")
-	s.Incus("storage", "volume", "create", "local", "second", "--target", "m1")
+	s.Incus("storage", "volume", "create", "local", "second", "backups.schedule=@never", "--target", "m1")
 	i.visit("")
 	i.sees(volumes, "^second$")
 	i.click(`.problem a[href*="/volumes/"]`)

@@ -88,6 +88,7 @@ func TestSpoiledBackupIsNoticedSkippedNotCountedAndReplaced(t *testing.T) {
 				if id := c.defaultOf(good.SubjectID); id == good.ID || id == "" {
 					t.Fatalf("no new backup is the default: %+v", c.backups(c.api, "web"))
 				}
+				c.must(c.act(api.RepositoryAcknowledge))
 				c.must(c.tryRestores())
 			})
 		})
@@ -161,6 +162,7 @@ func TestBackupThatExceedsItsVolumeIsUsableOnlyOnceThatIsLarger(t *testing.T) {
 		c.must(c.Restic.Forget(c.Context(), direct, []string{untried.ID}))
 		c.requireDefault(large.SubjectID, large)
 		c.backUp("data")
+		c.must(c.act(api.RepositoryAcknowledge))
 		c.must(c.tryRestores())
 		c.awaitWarning(state.WarnBackup, false)
 	})
@@ -272,6 +274,8 @@ func TestManualBackupIsRecordedWhateverTheKeysSay(t *testing.T) {
 		if status := c.status(c.api, "web"); !status.LastBackupAt.IsZero() {
 			t.Errorf("the status is %+v", status)
 		}
+		c.set("/1.0/instances/web", api.ConfigMap{api.BackupsSchedule: ""})
+		c.set(fixture.CustomVolumes+"/data", api.ConfigMap{api.BackupsSchedule: ""})
 		c.must(c.api.RemoveBackupRepository(c.Context(), "offsite"))
 		if left := c.first.View().BackupStatuses(); len(left) > 0 {
 			t.Errorf("the removal has left %+v", left[0])
@@ -363,6 +367,7 @@ func TestVerificationCoversTheBackupThatARestoredSubjectInherits(t *testing.T) {
 		c.must(c.Restic.Forget(c.Context(), direct, []string{b.ID}))
 		requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `"web"`, `"data"`, "is missing")
 		c.backUp("web")
+		c.must(c.act(api.RepositoryAcknowledge))
 		c.must(c.tryRestores())
 	})
 }

@@ -36,6 +36,16 @@ type cluster struct {
 
 func newCluster(t *testing.T, size int, options ...func(*clustertest.Server)) *cluster {
 	t.Helper()
+	c := newEmptyCluster(t, size, options...)
+	c.addRepository(api.ConfigMap{api.RepositoryDefaultSchedule: rare})
+	c.launch("default", "web", "data")
+	c.write("web", "data", "one")
+	return c
+}
+
+// newEmptyCluster returns a cluster that has only the pool.
+func newEmptyCluster(t *testing.T, size int, options ...func(*clustertest.Server)) *cluster {
+	t.Helper()
 	c := &cluster{t: t}
 	c.Cluster = fixture.NewCluster(t, size, func(string) []func(*clustertest.Server) {
 		return append(slices.Clone(options), clustertest.WithRealPools, clustertest.WithClock(c.now))
@@ -43,10 +53,15 @@ func newCluster(t *testing.T, size int, options ...func(*clustertest.Server)) *c
 	c.use(c.Servers()[0])
 	c.owner = c.Servers()[size-1]
 	fixture.MustCreatePool(t, c.first, "local")
-	c.must(c.api.AddBackupRepository(c.Context(), api.BackupRepositoriesPost{Name: "offsite", Connection: connection}))
-	c.launch("default", "web", "data")
-	c.write("web", "data", "one")
 	return c
+}
+
+// addRepository adds the repository "offsite".
+func (c *cluster) addRepository(config api.ConfigMap) {
+	c.t.Helper()
+	post := api.BackupRepositoriesPost{Name: "offsite", Connection: connection}
+	post.Config = config
+	c.must(c.api.AddBackupRepository(c.Context(), post))
 }
 
 func (c *cluster) now() time.Time { return time.Now().Add(time.Duration(c.ahead.Load())) }
@@ -64,12 +79,21 @@ func (c *cluster) must(err error) {
 	fixture.Must(c.t, err)
 }
 
+// launch starts an instance with a volume. Neither is backed up unless the test asks for it.
 func (c *cluster) launch(project, name, volume string) {
+	c.t.Helper()
+	c.launchWith(project, name, volume,
+		api.ConfigMap{api.BackupsRepository: "offsite", api.BackupsSchedule: "@never"}, api.ConfigMap{api.BackupsSchedule: "@never"})
+}
+
+func (c *cluster) launchWith(project, name, volume string, config, volumeConfig api.ConfigMap) {
 	c.t.Helper()
 	query, post := "?project="+project+"&target="+c.owner.Host, fixture.EmptyInstance(name)
 	post.Devices["data"] = api.ConfigMap{"type": "disk", "pool": "local", "source": volume, "path": "/var/data"}
-	post.Config = api.ConfigMap{api.BackupsRepository: "offsite"}
-	c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes+query, api.StorageVolumesPost{Name: volume}, nil))
+	post.Config = config
+	volumePost := api.StorageVolumesPost{Name: volume}
+	volumePost.Config = volumeConfig
+	c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes+query, volumePost, nil))
 	c.must(c.first.Run(c.Context(), "POST", "/1.0/instances"+query, post))
 }
 

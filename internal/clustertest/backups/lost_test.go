@@ -107,6 +107,7 @@ func TestVerificationCoversWhatIsLost(t *testing.T) {
 		requireReason(t, c.act(api.RepositoryVerify), api.Conflict, `lost instance "web"`, api.BackupTruncated)
 		c.must(c.api.DismissMissing(c.Context(), first.SubjectID))
 		c.must(c.api.DismissMissing(c.Context(), first.Volumes[0].SubjectID))
+		c.must(c.act(api.RepositoryAcknowledge))
 		c.must(c.act(api.RepositoryVerify))
 	})
 }

@@ -83,7 +83,7 @@ func TestScheduleContinuesAcrossARenameAndAMoveAndRetentionThinsIt(t *testing.T)
 		requireReason(t, c.act(api.RepositoryPrune), api.Conflict, "append-only")
 		c.set(repositoryPath, api.ConfigMap{"append_only": ""})
 		requireReason(t, c.act(api.RepositoryPrune), api.Conflict, "clocks") // the members report their virtual time
-		c.set("/1.0/instances/www", api.ConfigMap{api.BackupsSchedule: ""})
+		c.set("/1.0/instances/www", api.ConfigMap{api.BackupsSchedule: "@never"})
 		c.ahead.Store(0)
 		c.must(c.act(api.RepositoryPrune))
 		if web, www, gone := c.backups(c.api, "web"), c.backups(c.api, "www"), c.backups(c.api, "gone"); len(web) != 1 || len(www) != 1 || len(gone) != 2 {

@@ -39,12 +39,6 @@ func TestTenantSeesAndRestoresOnlyItsOwnBackups(t *testing.T) {
 		foreign := c.backUp("web")
 		red := c.addTenant("red", api.ConfigMap{})
 		requireReason(t, c.tryBackUp(red, "web"), api.ProjectRestricted, "restricted.backups")
-		c.set("/1.0/instances/web?project=red", api.ConfigMap{api.BackupsSchedule: "* * * * *"})
-		c.skip(time.Minute)
-		if status := c.status(red, "web"); !status.LastBackupAt.IsZero() || !strings.Contains(status.Problem, "restricted.backups") {
-			t.Fatalf("the status is %+v", status)
-		}
-		c.set("/1.0/instances/web?project=red", api.ConfigMap{api.BackupsSchedule: ""})
 		c.set("/1.0/projects/red", api.ConfigMap{"restricted.backups": "allow", "limits.instances": "1"})
 		c.must(c.tryBackUp(red, "web"))
 

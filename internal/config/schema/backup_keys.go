@@ -1,6 +1,8 @@
 package schema
 
 import (
+	"cmp"
+
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/config/keys"
@@ -17,9 +19,10 @@ var BackupKeep = keys.Checked("rules, such as `daily=7 weekly=4`", func(value st
 var BackupKeys = keys.Table{
 	keys.New(api.BackupsExclude, keys.Bool, "false",
 		"Whether to leave it out of schedules and of `incus backup create --all`, and a volume out of its instances' backups"),
-	keys.New(api.BackupsKeep, BackupKeep, "(all)", "Which [backups](../how-to/backups.md#retention) to keep").Labeled("Keep"),
-	keys.New(api.BackupsRepository, keys.Checked("name", api.ValidateName), "", "The [repository](../how-to/backups.md) for backups"),
-	keys.New(api.BackupsSchedule, config.Schedule, "(none)", "When to create [backups](../how-to/backups.md#schedules)").
+	keys.New(api.BackupsKeep, BackupKeep, "(see `default.keep`)", "Which [backups](../how-to/backups.md#retention) to keep").Labeled("Keep"),
+	keys.New(api.BackupsRepository, keys.Checked("name", api.ValidateName), "(the default repository)",
+		"The [repository](../how-to/backups.md) for backups"),
+	keys.New(api.BackupsSchedule, config.Schedule, "(the default schedule)", "When to create [backups](../how-to/backups.md#schedules)").
 		Labeled("Schedule"),
 }
 
@@ -28,6 +31,7 @@ const (
 	RepositoryAppendOnly  = "append_only"
 	RepositoryCheckParts  = "check.parts"
 	RepositoryClusterKeep = "cluster.keep"
+	RepositoryDefaultKeep = "default.keep"
 	RepositoryUploadLimit = "limits.upload"
 	RepositoryMaintenance = "maintenance.schedule"
 	RepositoryPingURL     = "ping.url"
@@ -40,6 +44,10 @@ var RepositoryKeys = keys.Table{
 	keys.New(RepositoryCheckParts, keys.Between(0, 256), "4",
 		"How many scheduled checks it takes to read all data once; with 0, they read only the repository's structure"),
 	keys.New(RepositoryClusterKeep, BackupKeep, "hourly=24 daily=30 monthly=12", "Which backups of the cluster state to keep"),
+	keys.New(RepositoryDefaultKeep, BackupKeep, "daily=7 weekly=4 monthly=6",
+		"Which backups of the default schedule to keep, for instances and volumes without `backups.keep`"),
+	keys.New(api.RepositoryDefaultSchedule, config.Schedule, api.DefaultBackupSchedule,
+		"In the default repository, when to back up the instances and volumes without `backups.schedule`; it cannot be `@never`"),
 	keys.New(RepositoryUploadLimit, keys.Checked("size, such as `10MB`", func(value string) error {
 		_, err := api.ParseSize(value)
 		return err
@@ -64,6 +72,10 @@ func CheckRepository(config map[string]string) error {
 			return api.Errorf(api.ConfigInvalid, "Invalid value of %q: %v", key, err).
 				WithHint("docs/reference/configuration.md lists the keys and their values")
 		}
+	}
+	if parsed, _ := schedule.ParseSchedule(cmp.Or(config[api.RepositoryDefaultSchedule], api.DefaultBackupSchedule), ""); !parsed.Runs() {
+		return api.Errorf(api.ConfigInvalid, "The schedule in %q never runs", api.RepositoryDefaultSchedule).
+			WithHint("to leave an instance or volume out, set %s=true on it or on its profile", api.BackupsExclude)
 	}
 	return nil
 }

@@ -82,6 +82,8 @@ func checkDisk(device map[string]string) error {
 		return errors.New(`Source path must be absolute for local sources; a storage volume also requires "pool"`)
 	case pool != "" && device["shift"] != "":
 		return errors.New(`The "shift" property cannot be used with custom storage volumes (set "security.shifted=true" on the volume instead)`)
+	case pool != "" && device["backups.exclude"] != "":
+		return errors.New(`Only a disk with a host path can have "backups.exclude"; set that key on the volume or the instance instead`)
 	case device["size"] != "" && !isRoot && !strings.HasPrefix(source, "tmpfs"):
 		return errors.New("Only root or tmpfs disks can have a size quota")
 	case strings.HasPrefix(source, "tmpfs") && pool == "" && device["limits.max"]+device["limits.read"]+device["limits.write"] != "":

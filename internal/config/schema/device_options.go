@@ -74,6 +74,8 @@ var (
 
 var diskOptions = keys.Table{
 	keys.New("attached", keys.Bool, "true", "Whether the disk is mounted in the container").WithGap(trueOnRoot),
+	keys.New("backups.exclude", keys.Bool, "false",
+		"Whether [backups](backups.md#contents-of-a-backup) count as complete without the data of this host path"),
 	keys.New("initial.gid", keys.String.As("group ID"), "0", "Group of a tmpfs disk's root directory").WithGap(onlyTmpfs),
 	keys.New("initial.mode", keys.String.As("octal mode"), "0755",
 		"Mode of a tmpfs disk's root directory; in an application container, the default is 1777").WithGap(onlyTmpfs),

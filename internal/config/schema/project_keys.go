@@ -56,7 +56,8 @@ var workingProjectKeys = keys.Table{
 		Labeled("Processes"),
 
 	keys.New("restricted", keys.Bool, "false", "Whether the `restricted.*` keys and their defaults are enforced").Labeled("Restricted"),
-	keys.New("restricted.backups", allowOrBlock, "block", "[Exports, stored backups](archives.md) and backups to repositories").
+	keys.New("restricted.backups", allowOrBlock, "block",
+		"[Exports and stored backups](archives.md), and the requests of restricted clients for [backups](backups.md#tenants) in repositories").
 		Labeled("Backups"),
 	keys.New("restricted.cluster.groups", keys.StrictList("list of names", name), "(all)",
 		"Cluster groups whose members may host the project's instances"),

@@ -57,6 +57,7 @@ const (
 	BackupFailing     Code = "backup_failing"
 	BackupRepository  Code = "backup_repository"
 	BackupUnscheduled Code = "backup_unscheduled"
+	BackupIncomplete  Code = "backup_incomplete"
 
 	InstanceUnhealthy    Code = "instance_unhealthy"
 	NotificationsDropped Code = "notifications_dropped"
@@ -112,7 +113,8 @@ func Codes() []Code {
 		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
-		BackupFailing, BackupRepository, BackupUnscheduled, InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
+		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
+		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
 	}
 }

@@ -35,6 +35,10 @@ type Evidence struct {
 	Backups, BackupRepositories []string
 	// Unscheduled has the instances and volumes that are neither backed up by a schedule nor excluded, once there is a repository.
 	Unscheduled []api.RecordWithoutData
+	// NoDefault names a repository that could be the default; "" if one is, or if there are none.
+	NoDefault string
+	// Incomplete has the instances whose backups lack a writable host path.
+	Incomplete []IncompleteBackups
 	// Overlays has the overlay networks, by name.
 	Overlays map[string]Overlay
 }

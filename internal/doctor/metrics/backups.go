@@ -8,9 +8,10 @@ import (
 	"incusd/internal/workload/backups"
 )
 
-// addBackups adds the instances and volumes of the whole cluster that have backup keys or backups. Every member reports them,
+// addBackups adds the instances and volumes of the whole cluster that have a repository, a schedule or backups. Every member reports them,
 // so they outlive a failed owner.
 func (s *samples) addBackups(view *state.View, shows func(project string) bool, now time.Time) {
+	schedules := backups.SchedulesOf(view)
 	for _, status := range view.BackupStatuses() {
 		p, ok := view.Subject(status.Subject)
 		if !ok || !shows(p.Project) {
@@ -26,13 +27,13 @@ func (s *samples) addBackups(view *state.View, shows func(project string) bool, 
 				float64(last.Unix()), labels...)
 		}
 		s.gauge("incus_backup_failing", "1 if the backups of an instance or volume fail or are overdue.",
-			one(backups.SubjectProblem(view, status, now) != ""), labels...)
+			one(schedules.Problem(status, now) != ""), labels...)
 	}
 }
 
 func (s *samples) addBackupRepositories(view *state.View, now time.Time) {
 	for _, r := range view.BackupRepositories() {
 		s.gauge("incus_backup_repository_problems", "Number of problems of a backup repository that need an administrator.",
-			float64(len(backups.RepositoryProblems(r, now))), "repository", r.Name)
+			float64(len(backups.RepositoryProblems(view, r, now))), "repository", r.Name)
 	}
 }

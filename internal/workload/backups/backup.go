@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"slices"
 	"time"
@@ -47,10 +46,10 @@ func (s *Service) PrepareBackup(
 			"an administrator has to repair it", r.Name)})
 	}
 	if p.Instance != nil {
-		support.Warn(ctx, omittedDisks(view, p.Instance))
+		support.Warn(ctx, omissionWarnings(view, p.Instance))
 	}
 	return func(ctx context.Context, progress operations.Progress) error {
-		snapshot, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID}, progress.Under(ProgressKey))
+		snapshot, err := s.backUpOnRequest(ctx, r, p.ID, progress.Under(ProgressKey))
 		if err != nil {
 			return err
 		}
@@ -74,33 +73,30 @@ func checkReady(view *state.View, p state.Subject) error {
 // isIncluded reports whether the backups of an instance include an attached volume.
 func isIncluded(volume *state.Entity) bool { return !state.ExcludesBackups(volume.Config) }
 
-// omittedDisks returns a warning for each host path and each excluded volume of an instance.
-func omittedDisks(view *state.View, i *state.Instance) (warnings []string) {
-	_, devices := view.Expand(i)
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		device := devices[name]
-		if device["type"] == "disk" && device["pool"] == "" && device["source"] != "tmpfs:" {
-			warnings = append(warnings, fmt.Sprintf("the disk %+q of %+q is a host path, which is not in the backup", name, i.Name))
-		} else if v, err := view.VolumeFor(i, device); state.IsVolumeDevice(device) && err == nil && !isIncluded(v) {
-			const format = "the volume %+q of %+q has %s, and is not in the backup"
-			warnings = append(warnings, fmt.Sprintf(format, v.Name, i.Name, api.BackupsExclude))
-		}
-	}
-	return warnings
-}
-
-// errRunning is the error of backUp while another backup of the subject is in progress.
+// errRunning is the error of a backup while another one of the subject is in progress.
 var errRunning = api.Errorf(api.InUse, "A backup of it is already in progress").WithHint("wait for its end; see incus backup status")
 
-// backUp takes a backup of the subject of a record, which must be on this member. It completes and proposes the record unless ctx has
-// ended.
-func (s *Service) backUp(ctx context.Context, body state.BackupRecord, progress func(string)) (restic.Snapshot, error) {
-	unlock, ok := s.locks.TryLock(body.Subject)
+// backUpOnRequest is backUp for a client. It waits for a scheduled backup of the subject, which the client cannot foresee, and whose
+// capture may precede the request.
+func (s *Service) backUpOnRequest(ctx context.Context, r *state.BackupRepository, id string, progress func(string)) (restic.Snapshot, error) {
+	endRequest, ok := s.requests.TryLock(id)
 	if !ok {
 		return restic.Snapshot{}, errRunning
 	}
+	defer endRequest()
+	progress("waiting for other backups")
+	unlock, err := s.locks.LockContext(ctx, id)
+	if err != nil {
+		return restic.Snapshot{}, err
+	}
 	defer unlock()
-	snapshot, taken, err := s.take(ctx, body.BackupRepositoryRef, body.Subject, progress)
+	return s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: id}, progress)
+}
+
+// backUp takes a backup of the subject of a record, which must be on this member. It completes and proposes the record unless ctx has
+// ended. The caller holds the subject's lock.
+func (s *Service) backUp(ctx context.Context, body state.BackupRecord, progress func(string)) (restic.Snapshot, error) {
+	snapshot, taken, err := s.take(ctx, body, progress)
 	if err == nil {
 		if err := s.cfg.Failpoint.At(PointUploaded); err != nil {
 			return snapshot, err
@@ -139,13 +135,14 @@ func isPublic(failure error) bool {
 
 // take runs backups.before, waits for an upload slot, and then captures and uploads a subject.
 func (s *Service) take(
-	ctx context.Context, ref state.BackupRepositoryRef, id string, progress func(string),
+	ctx context.Context, body state.BackupRecord, progress func(string),
 ) (snapshot restic.Snapshot, taken time.Time, err error) {
-	p, _ := s.cfg.Store.Local().Subject(id)
+	view := s.cfg.Store.Local()
+	p, _ := view.Subject(body.Subject)
 	if err := s.runBefore(ctx, p, progress); err != nil {
 		return snapshot, taken, err
 	}
-	r, release, err := s.awaitSlot(ctx, ref, p.Project, progress)
+	r, release, err := s.awaitSlot(ctx, body.BackupRepositoryRef, p.Project, progress)
 	if err != nil {
 		return snapshot, taken, err
 	}
@@ -156,11 +153,13 @@ func (s *Service) take(
 	if p.Instance != nil {
 		capture = s.captureInstance
 	}
-	from, err := capture(ctx, id)
+	from, err := capture(ctx, body.Subject)
 	if err != nil {
 		return snapshot, taken, err
 	}
 	defer from.close()
+	status, hasStatus := view.BackupStatus(p.ID)
+	from.isDefault = body.Scheduled && hasStatus && status.IsDefault
 	if err := s.cfg.Failpoint.At(PointCaptured); err != nil {
 		return snapshot, taken, err
 	}
@@ -234,7 +233,9 @@ type source struct {
 	trees map[string]string
 	// history joins the storage.Captured.History of the trees.
 	history string
-	close   func()
+	// isDefault says that the default schedule takes the backup.
+	isDefault bool
+	close     func()
 }
 
 func (s *Service) captureInstance(ctx context.Context, id string) (*source, error) {
@@ -282,6 +283,9 @@ func (s *Service) upload(
 	tags, err := s.historyTags(ctx, r, false)
 	if err != nil {
 		return restic.Snapshot{}, err
+	}
+	if from.isDefault {
+		tags = append(tags, tag(tagDefault, defaultMark(r)))
 	}
 	b := restic.Backup{Host: id, Tags: append(tags, from.tags(view, from.project)...), Progress: stepProgress(progress, "uploading")}
 	if slices.Contains(b.Tags, tagBlock) {

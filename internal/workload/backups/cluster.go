@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,8 +23,14 @@ import (
 // pingTimeout limits the request for a repository's ping.url.
 const pingTimeout = 30 * time.Second
 
-// BackUpCluster adds the cluster state to a repository, and records the outcome.
+// BackUpCluster adds the images that a repository lacks, and then the cluster state, which has their aliases.
 func (s *Service) BackUpCluster(ctx context.Context, ref state.BackupRepositoryRef, progress func(string)) error {
+	failure := s.backUpImages(ctx, ref, ownImages(s.cfg.Store.Local().View), progress)
+	return cmp.Or(s.backUpState(ctx, ref, progress), failure) // the state is needed even more than an image
+}
+
+// backUpState adds the cluster state to a repository, and records the outcome.
+func (s *Service) backUpState(ctx context.Context, ref state.BackupRepositoryRef, progress func(string)) error {
 	r, err := s.awaitRepository(ctx, ref, progress)
 	if err != nil {
 		return err
@@ -55,10 +62,12 @@ func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, cl
 func (s *Service) ping(ctx context.Context, r *state.BackupRepository) {
 	address := r.Config[schema.RepositoryPingURL]
 	view := s.cfg.Store.Local().View
+	schedules := SchedulesOf(view)
 	fails := func(status *state.BackupStatus) bool {
-		return (status.Repository == r.Name || status.In(r.Name).Defect != "") && SubjectProblem(view, status, s.cfg.Now()) != ""
+		return (status.Repository == r.Name || status.In(r.Name).Defect != "") && schedules.Problem(status, s.cfg.Now()) != ""
 	}
-	if address == "" || r.Maintenance.Damage+r.Maintenance.Failure != "" || slices.ContainsFunc(view.BackupStatuses(), fails) {
+	isFaulty := r.Maintenance.Damage+r.Maintenance.Failure != "" || r.Vanished > 0
+	if address == "" || isFaulty || slices.ContainsFunc(view.BackupStatuses(), fails) {
 		return
 	}
 	if err := s.request(ctx, address); err != nil {

@@ -30,6 +30,8 @@ const (
 	blockFile = "volume.tar"
 	imageFile = "volume.img"
 	stateFile = "cluster.backup"
+	// imageArchive has the files of an image; see images.Service.WriteArchive.
+	imageArchive = "image.tar"
 	// maxIndex bounds an index, in bytes.
 	maxIndex = 32 << 20
 )
@@ -163,6 +165,9 @@ func (s *Service) loadIndex(ctx context.Context, b *Backup) (x *index, err error
 	case b.Type == api.BackupOfCluster:
 		return nil, api.Errorf(api.BadRequest, "The backup contains the cluster state").
 			WithHint("restore it on an empty server: incus admin cluster restore --kit FILE")
+	case b.Type == api.BackupOfImage:
+		return nil, api.Errorf(api.BadRequest, "The backup contains an image").
+			WithHint("the cluster restores the files of its images by itself; for a deleted one, see docs/reference/backup-format.md")
 	case b.isBlock:
 		err = s.readBlockFile(ctx, b, indexFile, func(_ int64, r io.Reader) error { return decode(r) })
 	default:
@@ -189,6 +194,10 @@ const (
 	tagBlock      = "content=block"
 	// tagVolume has ID/POOL/NAME of an attached volume.
 	tagVolume = "volume"
+	// tagDefault marks a backup of the default schedule; see defaultMark.
+	tagDefault = "default"
+	// tagOmitted has the names of the result of omittedDisks.
+	tagOmitted = "omitted"
 )
 
 func tag(key string, values ...string) string {
@@ -215,6 +224,9 @@ func (x *index) tags(view *state.View, project string) []string {
 		for _, v := range x.Volumes {
 			tags = append(tags, tag(tagVolume, v.ID, v.Pool, v.Name))
 		}
+		if omitted := omittedDisks(state.RowDevices(x.Instance.ExpandedDevices)); len(omitted) > 0 {
+			tags = append(tags, tag(tagOmitted, omitted...))
+		}
 		return tags
 	}
 	v := x.Volumes[0]
@@ -233,6 +245,8 @@ type Backup struct {
 	isBlock            bool
 	snapshot           restic.Snapshot
 	epoch              epoch
+	// defaultMark is empty unless the default schedule has taken the backup.
+	defaultMark string
 	// serial orders the backups of a repository; see nextSerial. Without hasSerial it is the date, because release 0.4.0 writes none.
 	serial    int64
 	hasSerial bool
@@ -255,7 +269,7 @@ func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
 	b.serial = snapshot.Time.Unix()
 	fields := map[string]*string{
 		tagWriter: &b.epoch.writer, tagOrigin: &b.origin, tagType: &b.Type, tagProject: &b.Project, tagProjectTag: &b.projectTag,
-		tagName: &b.Name, tagPool: &b.Pool,
+		tagName: &b.Name, tagPool: &b.Pool, tagDefault: &b.defaultMark,
 	}
 	for _, text := range snapshot.Tags {
 		key, value, _ := strings.Cut(text, "=")
@@ -269,6 +283,8 @@ func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
 			*fields[key] = values[0]
 		case key == tagVolume && len(values) == 3:
 			b.Volumes = append(b.Volumes, api.BackupSubject{SubjectID: values[0], Pool: values[1], Name: values[2]})
+		case key == tagOmitted:
+			b.OmittedDisks = values
 		case key == tagSerial:
 			b.serial, b.hasSerial = int64(number), true
 		case key == tagEpoch:
@@ -279,5 +295,10 @@ func parseSnapshot(snapshot restic.Snapshot) (*Backup, bool) {
 		}
 	}
 	b.origin = cmp.Or(b.origin, b.epoch.writer)
-	return b, b.epoch.writer != "" && slices.Contains([]string{api.BackupOfInstance, api.BackupOfVolume, api.BackupOfCluster}, b.Type)
+	return b, b.epoch.writer != "" && (b.hasSubject() || b.Type == api.BackupOfCluster || b.Type == api.BackupOfImage)
+}
+
+// hasSubject reports whether the backup is of an instance or a custom volume.
+func (b *Backup) hasSubject() bool {
+	return b.Type == api.BackupOfInstance || b.Type == api.BackupOfVolume
 }

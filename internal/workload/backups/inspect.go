@@ -25,6 +25,8 @@ type inspection struct {
 	defects []string
 	// lostDefects has those of the lost subjects, which no new backup can fix.
 	lostDefects []string
+	// vanished has the backups of the inventory that the repository lacks.
+	vanished []vanishedBackup
 }
 
 // An inspected is an existing or lost subject. A lost one has only the ID, Project, Pool and Name of a Subject.
@@ -61,7 +63,8 @@ func (in *inspection) subjects() (all []inspected) {
 	return all
 }
 
-// inspect lists the repository, and corrects the recorded outcomes. deleted has the backups that a request has just deleted.
+// inspect lists the repository, and corrects the recorded outcomes and the inventory. It treats the backups in deleted, whose IDs may
+// be short, as gone on purpose.
 func (w *window) inspect(ctx context.Context, deleted []string) (*inspection, error) {
 	view, current, err := w.findWritable(ctx, w.repository.Ref()) // first, so that every recorded backup is in the list
 	if err != nil {
@@ -81,9 +84,10 @@ func (w *window) inspect(ctx context.Context, deleted []string) (*inspection, er
 		return nil, w.yield(ctx, view, current)
 	}
 	in := &inspection{view: view}
+	isDeleted := collect.Set(collect.Map(deleted, state.ShortBackupID))
 	for _, b := range inOrderTaken(all) {
 		switch {
-		case b.Foreign:
+		case b.Foreign, isDeleted[state.ShortBackupID(b.ID)]:
 		case b.snapshot.Incomplete:
 			in.incomplete = append(in.incomplete, b)
 		default:
@@ -96,6 +100,13 @@ func (w *window) inspect(ctx context.Context, deleted []string) (*inspection, er
 	corrections := in.compare(&r, deleted)
 	if !view.Has(state.FeatureBackupOutcomes) {
 		return in, nil
+	}
+	if view.Has(state.FeatureBackupInventory) {
+		changes := in.compareInventory(&r, snapshots, isDeleted)
+		body := state.BackupInventoryUpdate{BackupRepositoryRef: r.Ref(), Vanished: len(in.vanished)}
+		if err := w.updateInventory(ctx, body, changes); err != nil {
+			return nil, err
+		}
 	}
 	for batch := range slices.Chunk(corrections, correctionsPerCommand) {
 		body := state.BackupCorrect{BackupRepositoryRef: r.Ref(), Corrections: batch}

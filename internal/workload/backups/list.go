@@ -42,8 +42,8 @@ func (c Caller) owner() string {
 }
 
 // List returns the backups that a caller may see, oldest first: those of the request's project, or of all projects. An administrator
-// also gets those of the cluster state, and those that a subject has brought from another project. The default of each subject
-// is chosen among these.
+// also gets those of the cluster state and the images, and those that a subject has brought from another project. The default of each
+// subject is chosen among these.
 func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRepository, c Caller, allProjects bool) ([]*Backup, error) {
 	if !allProjects {
 		if err := c.permit(view, c.Project); err != nil {
@@ -64,7 +64,7 @@ func (s *Service) List(ctx context.Context, view *state.View, r *state.BackupRep
 		if b.Type == api.BackupOfVolume {
 			project = view.Owner(project, state.ProjectFeatureVolumes)
 		}
-		return allProjects || b.Project == project || b.Type == api.BackupOfCluster || isOfSubjectIn(view, project, b)
+		return allProjects || b.Project == project || !b.hasSubject() || isOfSubjectIn(view, project, b)
 	})
 	return backups, s.markDefaults(ctx, backups, time.Now().Add(measureTime))
 }
@@ -111,6 +111,7 @@ func (s *Service) visible(view *state.View, r *state.BackupRepository, c Caller,
 		if isCurrent {
 			b.Project = project
 		}
+		b.OmittedDisks = stillOmitted(view, b)
 		if !c.Restricted || isCurrent && c.permit(view, project) == nil {
 			backups = append(backups, b)
 		}
@@ -143,6 +144,9 @@ func (s *Service) Find(ctx context.Context, view *state.View, r *state.BackupRep
 		return nil, err
 	}
 	warnOfDefect(ctx, b)
+	for _, disk := range b.OmittedDisks {
+		support.Warn(ctx, []string{fmt.Sprintf("the backup %.8s is incomplete: it lacks the host path of the disk %+q", b.ID, disk)})
+	}
 	return b, nil
 }
 

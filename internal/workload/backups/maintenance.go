@@ -155,9 +155,21 @@ func (w *window) forget(ctx context.Context, ids []string) error {
 	if err := checkDeletable(r); err != nil {
 		return err
 	}
+	// The state gives the backups up first, so that a crash cannot make their deletion look like a loss. This also stops a superseded
+	// cluster, which shares its earlier backups with its successor.
+	if _, err := w.inspect(ctx, ids); err != nil {
+		return err
+	}
+	if err := w.cfg.Failpoint.At(PointUnlisted); err != nil {
+		return err
+	}
 	w.progress("deleting backups")
 	defer w.listings.Delete(r.ID)
-	return w.failure(w.cfg.Restic.Forget(ctx, open(r), ids))
+	if err := w.cfg.Restic.Forget(ctx, open(r), ids); err != nil {
+		_, _ = w.inspect(ctx, nil) // it records those that are left; otherwise the next inspection does
+		return w.failure(err)
+	}
+	return w.cfg.Failpoint.At(PointForgotten)
 }
 
 // checkDeletable refuses to delete anything from an append-only or damaged repository.
@@ -233,15 +245,6 @@ func (s *Service) PrepareDelete(ctx context.Context, view *state.View, r *state.
 		}
 	}
 	return func(ctx context.Context, progress operations.Progress) error {
-		return s.inWindow(ctx, r.Ref(), progress.Under(ProgressKey), func(w *window) error {
-			if _, err := w.inspect(ctx, nil); err != nil { // a superseded cluster shares its earlier backups with its successor
-				return err
-			}
-			if err := w.forget(ctx, ids); err != nil {
-				return err
-			}
-			_, err := w.inspect(ctx, ids)
-			return err
-		})
+		return s.inWindow(ctx, r.Ref(), progress.Under(ProgressKey), func(w *window) error { return w.forget(ctx, ids) })
 	}, nil
 }

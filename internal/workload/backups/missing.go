@@ -110,7 +110,7 @@ func (s *Service) addBackups(ctx context.Context, view *state.View, inv *invento
 			continue
 		}
 		for _, b := range backups {
-			if b.Type != api.BackupOfCluster {
+			if b.hasSubject() {
 				tag := view.ProjectBackupTag(b.Project)
 				inv.backups = append(inv.backups, knownBackup{
 					OffsiteBackup: b.OffsiteBackup, isAfterState: isAfterState(view, b), projectTag: b.projectTag,
@@ -135,13 +135,13 @@ func (s *Service) addRecords(ctx context.Context, view *raftstore.View, inv *inv
 	for n, responds := range wait.All(hosts, func(m *state.Member) bool { return !m.Offline && s.cfg.Placement.Responds(ctx, m) }) {
 		silent[hosts[n].ID] = !responds
 	}
-	subjects := Subjects(view.View)
+	subjects, schedules := Subjects(view.View), SchedulesOf(view.View)
 	slices.SortFunc(subjects, func(a, b state.Subject) int { // volumes of one name would be in the order of their IDs
 		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Pool, b.Pool),
 			cmp.Compare(view.MemberName(a.MemberID), view.MemberName(b.MemberID)))
 	})
 	for _, p := range subjects {
-		status := s.Status(view.View, p, true)
+		status := s.status(schedules, p, true)
 		x := &subject{
 			MissingItem: api.MissingItem{Project: p.Project, BackupSubject: status.BackupSubject, Location: view.MemberName(p.MemberID)},
 			origins:     status.Origins, repository: status.Repository, pool: p.Pool, instance: p.Instance, lastBackup: status.LastBackupAt,

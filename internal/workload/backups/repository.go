@@ -24,13 +24,13 @@ var OpenEndpoint = peer.Post[api.BackupConnection, string]("/internal/backup-rep
 const proofTimeout = 45 * time.Second
 
 // Show returns a repository as administrators see it.
-func Show(r *state.BackupRepository, now time.Time) api.BackupRepository {
+func Show(view *state.View, r *state.BackupRepository, now time.Time) api.BackupRepository {
 	return api.BackupRepository{
 		BackupRepositoryPut: api.BackupRepositoryPut{Description: r.Description, Config: state.WithoutEmpty(r.Config)},
 		Name:                r.Name, URL: restic.RedactURL(r.Connection.URL), ID: r.ID,
-		Paused: r.Paused, RestoredFrom: r.RestoredFrom, KitConfirmed: r.KitConfirmed,
+		Default: r.IsDefault(), Vanished: r.Vanished, Paused: r.Paused, RestoredFrom: r.RestoredFrom, KitConfirmed: r.KitConfirmed,
 		ClusterBackupAt: r.Cluster.Time, CheckedAt: r.Maintenance.CheckedAt, RestoreTestedAt: r.Maintenance.RestoreTestedAt,
-		Problems: RepositoryProblems(r, now),
+		Problems: RepositoryProblems(view, r, now),
 	}
 }
 
@@ -46,7 +46,7 @@ func (s *Service) Add(ctx context.Context, post api.BackupRepositoriesPost, by *
 	body := state.BackupRepositoryCreate{
 		Name: post.Name, Description: post.Description, Config: state.WithoutEmpty(post.Config), Connection: post.Connection,
 	}
-	if err := cmp.Or(view.CheckNewBackupRepository(&body), schema.CheckRepository(body.Config)); err != nil {
+	if err := cmp.Or(view.CheckNewBackupRepository(&body), checkConfig(view.View, body.Config)); err != nil {
 		return err
 	}
 	body.ID, err = s.Open(ctx, post.Connection)
@@ -63,6 +63,19 @@ func (s *Service) Add(ctx context.Context, post api.BackupRepositoriesPost, by *
 	}
 	defer s.wake.Notify()
 	return s.cfg.Propose(ctx, state.KindBackupRepositoryCreate, body, by)
+}
+
+// checkConfig validates the configuration of a repository. It refuses the keys that a member would not know.
+func checkConfig(view *state.View, config map[string]string) error {
+	if config[api.RepositoryDefaultSchedule]+config[schema.RepositoryDefaultKeep] != "" && !view.Has(state.FeatureDefaultBackups) {
+		return api.Errorf(api.UpgradeUnfinished, "The keys default.* cannot be set until all members are upgraded")
+	}
+	return schema.CheckRepository(config)
+}
+
+// MakeDefault makes a repository the default. The backups that this schedules begin at once.
+func (s *Service) MakeDefault(ctx context.Context, r *state.BackupRepository, by *api.EventRequestor) error {
+	return s.cfg.Propose(ctx, state.KindBackupRepositoryDefault, r.Ref(), by)
 }
 
 // Open returns the ID of the repository that this member finds with a connection.
@@ -134,16 +147,16 @@ func (s *Service) Update(
 	ctx context.Context, name string, change func(api.BackupRepository) (api.BackupRepositoryPut, error), by *api.EventRequestor,
 ) error {
 	return controller.Repeat(func() error {
-		_, r, err := s.find(ctx, name)
+		view, r, err := s.find(ctx, name)
 		if err != nil {
 			return err
 		}
-		put, err := change(Show(r, s.cfg.Now()))
+		put, err := change(Show(view, r, s.cfg.Now()))
 		if err != nil {
 			return err
 		}
 		put.Config = state.WithoutEmpty(put.Config)
-		if err := schema.CheckRepository(put.Config); err != nil {
+		if err := checkConfig(view, put.Config); err != nil {
 			return err
 		}
 		return controller.MarkStale(s.update(ctx, r, state.BackupRepositoryUpdate{Settings: &put, Expect: r.Hash()}, by))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strconv"
 	"time"
 
 	"incusd/api"
@@ -61,18 +62,37 @@ func (in *inspection) awaitedSubjects() map[string]bool {
 	return awaited
 }
 
+// usesOtherRepository reports whether backups.repository sends the backups of a subject elsewhere than to r. The default repository
+// stands in for one that does not exist.
+func usesOtherRepository(view *state.View, r *state.BackupRepository, p state.Subject) bool {
+	status, ok := view.BackupStatus(p.ID)
+	isReplaced := ok && status.Repository == r.Name && r.IsDefault()
+	return cmp.Or(p.Config[api.BackupsRepository], r.Name) != r.Name && !isReplaced
+}
+
+// defaultMark returns the value of tagDefault. It changes if the repository is removed and added again, so the default retention
+// leaves alone the backups that a repository already had.
+func defaultMark(r *state.BackupRepository) string {
+	return strconv.FormatInt(max(r.AddedAt.UnixMilli(), 0), 10)
+}
+
 // retentionOf returns the policy for a backup of this cluster. That of a subject applies only to the backups that were taken in its
-// current project, and only if it uses no other repository. The zero value keeps everything.
+// current project, and only if it uses no other repository. A subject without one has the default retention, for the backups of the
+// default schedule alone. The zero value keeps everything.
 func retentionOf(view *state.View, r *state.BackupRepository, b *Backup) restic.Keep {
 	if b.Type == api.BackupOfCluster {
 		keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryClusterKeep))
 		return restic.Keep(keep)
 	}
 	p, exists := view.Subject(b.SubjectID)
-	if !exists || b.projectTag != view.ProjectBackupTag(p.Project) || cmp.Or(p.Config[api.BackupsRepository], r.Name) != r.Name {
+	if !exists || b.projectTag != view.ProjectBackupTag(p.Project) || usesOtherRepository(view, r, p) {
 		return restic.Keep{}
 	}
-	keep, _ := schedule.ParseKeep(p.Config[api.BackupsKeep])
+	rules := p.Config[api.BackupsKeep]
+	if rules == "" && b.defaultMark == defaultMark(r) {
+		rules = setting(r, schema.RepositoryDefaultKeep)
+	}
+	keep, _ := schedule.ParseKeep(rules)
 	if view.IsRestricted(p.Project) { // a tenant, or an intruder with its certificate, must not erase its history
 		minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
 		keep = keep.Union(minimum)

@@ -16,6 +16,12 @@ func TestRetentionExpiresOnlyWhatNoRuleAndNoSubjectNeeds(t *testing.T) {
 		s.Add("entity", state.Entity{ID: "data", Kind: state.EntityVolume, Project: "default", Name: "data"})
 	}
 	loss := func(l state.Loss) func(*scenario) { return func(s *scenario) { s.Add("loss", l) } }
+	byDefault := func(tag string, backups ...int) func(*scenario) {
+		return func(s *scenario) {
+			s.tag(tag, backups...)
+			s.repository.Config["default.keep"] = "last=1"
+		}
+	}
 	for _, test := range []struct {
 		name, keep, want string
 		change           func(*scenario)
@@ -47,6 +53,9 @@ func TestRetentionExpiresOnlyWhatNoRuleAndNoSubjectNeeds(t *testing.T) {
 			s.restrict("allow")
 			s.repository.Config["restricted.keep"] = "last=2"
 		}},
+		{"default retention", "", "1 2", byDefault("default=0", 1, 2, 3)},
+		{"default retention of an earlier connection", "", "", byDefault("default=5", 0, 1, 2, 3)},
+		{"own rule before the default", "last=3", "0", byDefault("default=0", 0, 1, 2, 3)},
 		{"cluster state", "last=1", "0", func(s *scenario) {
 			s.tag("type="+api.BackupOfCluster, 0, 1, 2, 3)
 			s.repository.Config["cluster.keep"] = "last=3"

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -29,6 +30,9 @@ const (
 func (s *Service) Run(ctx context.Context) {
 	jobs := controller.NewQueue(s.cfg.Log, "scheduled backup work failed; retrying", s.wake)
 	defer jobs.Wait()
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watcher.Go(func() { s.watchDefault(ctx) })
 	controller.Loop{Wake: s.wake, Retry: 5 * time.Second}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		pass.RepeatNextMinute(s.cfg.Now())
 		pass.Pause(time.Second) // every recorded backup wakes the loop
@@ -43,6 +47,9 @@ func (s *Service) Run(ctx context.Context) {
 		for job, subjects := range s.dueBackups(view.View) {
 			jobs.Want(ctx, pass, job, nil, func(ctx context.Context) (time.Time, error) { return s.backUpAll(ctx, subjects) })
 		}
+		if r, ok := view.DefaultBackupRepository(); ok && len(s.dueImages(view.View, r)) > 0 {
+			want(ctx, pass, jobs, r, "back up images", s.backUpDueImages)
+		}
 		if !isCoordinator(view.View, s.cfg.Store.ID()) {
 			return nil
 		}
@@ -51,6 +58,21 @@ func (s *Service) Run(ctx context.Context) {
 		}
 		return s.report(ctx, view.View)
 	})
+}
+
+// watchDefault wakes Run whenever the default repository changes, whichever member has served that request, until ctx ends.
+func (s *Service) watchDefault(ctx context.Context) {
+	version := func(view *state.View) string {
+		if r, ok := view.DefaultBackupRepository(); ok {
+			return fmt.Sprint(r.ID, r.DefaultSince, r.Inventoried, r.Paused)
+		}
+		return ""
+	}
+	for ctx.Err() == nil {
+		seen := version(s.cfg.Store.Local().View)
+		s.wake.Notify()
+		s.cfg.Await(ctx, controller.AllTables, func(view *state.View) bool { return version(view) != seen })
+	}
 }
 
 func hasWork(view *state.View) bool {
@@ -65,25 +87,28 @@ func isCoordinator(view *state.View, member string) bool {
 }
 
 // isBackupDue reports whether this member has to back up a subject now.
-func (s *Service) isBackupDue(view *state.View, id string) bool {
+func (s *Service) isBackupDue(schedules Schedules, id string) bool {
+	view := schedules.view
 	status, ok := view.BackupStatus(id)
 	p, _ := view.Subject(id)
 	if !ok || p.MemberID != s.cfg.Store.ID() {
 		return false
 	}
-	if !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) && (status.Defect == "" || !isScheduled(status)) {
+	isUrgent := (status.IsDue || status.Defect != "") && isScheduled(status)
+	if !isUrgent && !isDue(status.Schedule, id, status.LastRun, s.cfg.Now()) || schedules.defersToInstance(status) {
 		return false
 	}
 	r, err := view.BackupRepository(status.Repository)
-	return err == nil && !r.Paused && view.PermitBackup(p.Project) == nil && checkReady(view, p) == nil
+	return err == nil && !r.Paused && !isScheduleBlocked(view, p) && checkReady(view, p) == nil
 }
 
 // dueBackups returns the subjects that this member has to back up, the longest waiting first. Each project has a job per repository,
 // and the jobs run concurrently, so neither a slow project nor a failed repository keeps the others from their backups.
 func (s *Service) dueBackups(view *state.View) map[controller.Job][]*state.BackupStatus {
-	due := collect.Filter(view.BackupStatuses(), func(status *state.BackupStatus) bool { return s.isBackupDue(view, status.Subject) })
+	schedules := SchedulesOf(view)
+	due := collect.Filter(view.BackupStatuses(), func(status *state.BackupStatus) bool { return s.isBackupDue(schedules, status.Subject) })
 	for _, id := range s.retries.IDs() {
-		if !s.isBackupDue(view, id) {
+		if !s.isBackupDue(schedules, id) {
 			s.retries.Delete(id)
 		}
 	}
@@ -104,12 +129,13 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 	for _, status := range subjects {
 		view := s.cfg.Store.Local().View
 		p, _ := view.Subject(status.Subject)
-		r, missing := view.BackupRepository(p.Config[api.BackupsRepository])
-		if missing != nil || !s.isBackupDue(view, p.ID) {
+		r, missing := view.BackupRepository(status.Repository)
+		current, ok := view.BackupStatus(p.ID)
+		if missing != nil || !ok || current.Repository != r.Name || !s.isBackupDue(SchedulesOf(view), p.ID) {
 			continue
 		}
-		_, failure := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID, Scheduled: true}, ignoreProgress)
-		if now, ok := s.cfg.Store.Local().BackupStatus(p.ID); failure == nil && (!ok || now.LastRun.After(status.LastRun)) {
+		failure := s.backUpOnSchedule(ctx, r, p)
+		if now, ok := s.cfg.Store.Local().BackupStatus(p.ID); failure == nil && (!ok || now.Snapshot != current.Snapshot) {
 			s.retries.Delete(p.ID)
 			continue
 		}
@@ -125,27 +151,52 @@ func (s *Service) backUpAll(ctx context.Context, subjects []*state.BackupStatus)
 	return time.Time{}, err
 }
 
-// coordinate starts the work that is due on a repository as a whole. A change of its settings or its connection ends a backoff.
+// backUpOnSchedule is backUp for a schedule. It skips a subject whose data this member has yet to find, as after a rebuild.
+func (s *Service) backUpOnSchedule(ctx context.Context, r *state.BackupRepository, p state.Subject) error {
+	if s.cfg.Refills.IsUndecided(s.cfg.Store.Local().View, p) {
+		return nil
+	}
+	unlock, ok := s.locks.TryLock(p.ID)
+	if !ok {
+		return nil // the requested backup serves the schedule too
+	}
+	defer unlock()
+	_, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID, Scheduled: true}, ignoreProgress)
+	return err
+}
+
+// want starts work on a repository as a whole, unless it is running. A change of the settings or the connection ends a backoff.
+func want(
+	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, r *state.BackupRepository, kind string,
+	work func(context.Context, state.BackupRepositoryRef, func(string)) error,
+) {
+	job := controller.Job{Kind: kind, ID: r.Name}
+	version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment)
+	jobs.Want(ctx, pass, job, version, func(ctx context.Context) (time.Time, error) {
+		err := work(ctx, r.Ref(), ignoreProgress)
+		if err == nil {
+			return time.Now().Add(time.Minute), nil
+		}
+		return time.Now().Add(controller.ScheduleBackoff(jobs.TryingFor(job))), err
+	})
+}
+
+// coordinate starts the coordinator's work that is due on a repository.
 func (s *Service) coordinate(
 	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, view *state.View, r *state.BackupRepository,
 ) {
-	want := func(kind string, work func(context.Context, state.BackupRepositoryRef, func(string)) error) {
-		job := controller.Job{Kind: kind, ID: r.Name}
-		version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment)
-		jobs.Want(ctx, pass, job, version, func(ctx context.Context) (time.Time, error) {
-			err := work(ctx, r.Ref(), ignoreProgress)
-			if err == nil {
-				return time.Now().Add(time.Minute), nil
-			}
-			return time.Now().Add(controller.ScheduleBackoff(jobs.TryingFor(job))), err
-		})
-	}
 	now := s.cfg.Now()
+	if len(lostImages(view)) > 0 {
+		want(ctx, pass, jobs, r, "restore images", s.restoreImages)
+	}
+	if !r.Paused && !r.Inventoried && view.Has(state.FeatureBackupInventory) {
+		want(ctx, pass, jobs, r, "list the repository", s.takeInventory)
+	}
 	if !r.Paused && isStateDue(view, r, now) {
-		want("back up the cluster state", s.BackUpCluster)
+		want(ctx, pass, jobs, r, "back up the cluster state", s.backUpState)
 	}
 	if !r.Paused && isDue(setting(r, schema.RepositoryMaintenance), r.ID, r.Maintenance.LastRun, now) {
-		want("maintain the repository", s.maintain)
+		want(ctx, pass, jobs, r, "maintain the repository", s.maintain)
 	}
 }
 
@@ -168,15 +219,16 @@ func isStateDue(view *state.View, r *state.BackupRepository, now time.Time) bool
 func (s *Service) report(ctx context.Context, view *state.View) error {
 	now := s.cfg.Now()
 	subjects, repositories := warnings.Observed{Type: state.WarnBackup}, warnings.Observed{Type: state.WarnBackupRepository}
+	schedules := SchedulesOf(view)
 	for _, status := range view.BackupStatuses() {
-		if problem := SubjectProblem(view, status, now); problem != "" {
+		if problem := schedules.Problem(status, now); problem != "" {
 			p, _ := view.Subject(status.Subject)
 			message := fmt.Sprintf("Backups of the %s: %s", p, problem)
 			subjects.Add(state.Problem{Project: p.Project, Entity: p.ID, Severity: api.WarningHigh, Message: message})
 		}
 	}
 	for _, r := range view.BackupRepositories() {
-		if problems := RepositoryProblems(r, now); len(problems) > 0 {
+		if problems := RepositoryProblems(view, r, now); len(problems) > 0 {
 			severity := api.WarningHigh
 			if len(problems) == 1 && !r.KitConfirmed {
 				severity = api.WarningModerate

@@ -18,6 +18,7 @@ func TestBackupIsDueAfterAMissedRunOrADefect(t *testing.T) {
 		{"at the next run", false, true, func(s *scenario) { s.now = s.now.Add(10 * time.Hour) }},
 		{"defect", false, true, func(s *scenario) { s.status.Defect = "missing" }},
 		{"defect without a schedule", false, false, func(s *scenario) { s.status.Defect, s.status.Schedule = "missing", "@never" }},
+		{"first one", false, true, func(s *scenario) { s.status.IsDue = true }},
 		{"missed", true, true, func(*scenario) {}},
 		{"stopped", true, true, func(s *scenario) { s.web.Running = false }},
 		{"another owner", true, false, func(s *scenario) { s.web.MemberID = "id-2" }},
@@ -25,14 +26,14 @@ func TestBackupIsDueAfterAMissedRunOrADefect(t *testing.T) {
 		{"paused repository", true, false, func(s *scenario) { s.repository.Paused = true }},
 		{"unknown repository", true, false, func(s *scenario) { s.status.Repository = "other" }},
 		{"tenant with permission", true, true, func(s *scenario) { s.restrict("allow") }},
-		{"tenant without permission", true, false, func(s *scenario) { s.restrict("") }},
+		{"tenant that may not request backups", true, true, func(s *scenario) { s.restrict("") }},
 	} {
 		s := newScenario(test.change)
 		if test.isMissed {
 			s.status.LastRun = s.ago(100)
 		}
 		env := controller.Env{Store: s.Store(t), Now: func() time.Time { return s.now }}
-		if got := New(Config{Env: env}).isBackupDue(s.View(t), "web"); got != test.want {
+		if got := New(Config{Env: env}).isBackupDue(SchedulesOf(s.View(t)), "web"); got != test.want {
 			t.Errorf("%s: got %t", test.name, got)
 		}
 	}

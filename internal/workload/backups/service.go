@@ -20,6 +20,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/placement"
 	"incusd/internal/workload/refill"
@@ -28,11 +29,13 @@ import (
 
 // Failpoints. Each is named after the step that precedes it.
 const (
-	PointCaptured = "offsite.captured" // the volumes are captured
-	PointUploaded = "offsite.uploaded" // the backup is in the repository, and not yet recorded
-	PointChecked  = "offsite.checked"  // the maintenance has checked the repository
-	PointRetained = "offsite.retained" // the expired backups are forgotten, and not yet pruned
-	PointFilled   = "offsite.filled"   // a restore has written one new volume
+	PointCaptured  = "offsite.captured"  // the volumes are captured
+	PointUploaded  = "offsite.uploaded"  // the backup is in the repository, and not yet recorded
+	PointChecked   = "offsite.checked"   // the maintenance has checked the repository
+	PointUnlisted  = "offsite.unlisted"  // the backups to delete have left the inventory, and are still in the repository
+	PointForgotten = "offsite.forgotten" // restic has deleted them
+	PointRetained  = "offsite.retained"  // the expired backups are forgotten, and not yet pruned
+	PointFilled    = "offsite.filled"    // a restore has written one new volume
 )
 
 // Restic accesses repositories; *restic.Client implements it.
@@ -64,6 +67,7 @@ type Config struct {
 	Instances *instances.Service
 	Volumes   *volumes.Service
 	Entities  *entities.Service
+	Images    *images.Service
 	Refills   *refill.Service
 	Placement *placement.Service
 	Peer      peer.Transports
@@ -82,9 +86,10 @@ const processesPerOwner = 2
 type Service struct {
 	cfg  Config
 	wake controller.Signal
-	// locks has a key for each subject that is being backed up, and for each repository that is being maintained.
-	locks lock.Mutex
-	slots *uploadSlots
+	// locks has a key for each subject that is being backed up, and for each repository that is being maintained. requests has one
+	// for each subject whose backup a client waits for.
+	locks, requests lock.Mutex
+	slots           *uploadSlots
 	// reads bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
 	reads, downloads *allowance.Pool
 	// fills bounds the volumes that the restricted clients of each project restore at once.

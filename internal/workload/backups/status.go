@@ -1,9 +1,11 @@
 package backups
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"incusd/api"
@@ -55,37 +57,65 @@ func isScheduled(status *state.BackupStatus) bool {
 	return parsed.Runs()
 }
 
+// isScheduleBlocked reports whether restricted.backups suspends the schedule of a subject. It does while a member of release 0.5.0
+// would let a tenant set that schedule.
+func isScheduleBlocked(view *state.View, p state.Subject) bool {
+	return !view.Has(state.FeatureDefaultBackups) && view.PermitBackup(p.Project) != nil
+}
+
+// Schedules says how the subjects of one view are backed up.
+type Schedules struct {
+	view *state.View
+	// included returns the IDs of the volumes that the scheduled backups of an instance include.
+	included func() map[string]bool
+}
+
+// SchedulesOf returns the Schedules of a view. Their first use may examine all instances.
+func SchedulesOf(view *state.View) Schedules {
+	return Schedules{view: view, included: sync.OnceValue(func() map[string]bool {
+		included := map[string]bool{}
+		for _, status := range collect.Filter(view.BackupStatuses(), isScheduled) {
+			// An instance that lacks data has no backups, which must not leave its other volumes without any.
+			if i, ok := view.Instance(status.Subject); ok && view.CheckData(i.ID) == nil {
+				maps.Copy(included, collect.Set(includedVolumes(view, i)))
+			}
+		}
+		return included
+	})}
+}
+
+// defersToInstance reports whether the default schedule skips a volume, because the backups of an instance include it.
+func (sc Schedules) defersToInstance(status *state.BackupStatus) bool {
+	_, isInstance := sc.view.Instance(status.Subject)
+	return status.IsDefault && !isInstance && sc.included()[status.Subject]
+}
+
+func (sc Schedules) isUnprotected(p state.Subject) bool {
+	status, _ := sc.view.BackupStatus(p.ID)
+	return len(sc.view.BackupRepositories()) > 0 && !state.ExcludesBackups(p.Config) && !isScheduled(status) && !sc.included()[p.ID]
+}
+
 // Unprotected returns the subjects that are not excluded, and that no schedule backs up. There are none without a repository.
 func Unprotected(view *state.View) []state.Subject {
-	if len(view.BackupRepositories()) == 0 {
-		return nil
-	}
-	covered := map[string]bool{}
-	for _, status := range collect.Filter(view.BackupStatuses(), isScheduled) {
-		covered[status.Subject] = true
-		if i, ok := view.Instance(status.Subject); ok {
-			maps.Copy(covered, collect.Set(includedVolumes(view, i)))
-		}
-	}
-	return collect.Filter(Subjects(view), func(p state.Subject) bool { return !covered[p.ID] && !state.ExcludesBackups(p.Config) })
+	return collect.Filter(Subjects(view), SchedulesOf(view).isUnprotected)
 }
 
 // Statuses says how some subjects are backed up. A restricted client does not see a failure that may name the repository or a host path.
 func (s *Service) Statuses(view *state.View, subjects []state.Subject, restricted bool) []api.BackupStatus {
-	unprotected := collect.Set(collect.Map(Unprotected(view), func(p state.Subject) string { return p.ID }))
+	schedules := SchedulesOf(view)
 	statuses := make([]api.BackupStatus, len(subjects))
 	for n, p := range subjects {
-		statuses[n] = s.Status(view, p, restricted)
-		statuses[n].Unprotected = unprotected[p.ID]
+		statuses[n] = s.status(schedules, p, restricted)
 	}
 	return statuses
 }
 
-// Status is Statuses for one subject, without the field Unprotected.
-func (s *Service) Status(view *state.View, p state.Subject, restricted bool) api.BackupStatus {
+func (s *Service) status(schedules Schedules, p state.Subject, restricted bool) api.BackupStatus {
+	view := schedules.view
 	out := api.BackupStatus{
 		Type: api.BackupOfInstance, Project: p.Project, BackupSubject: api.BackupSubject{SubjectID: p.ID, Name: p.Name}, Location: "none",
-		Repository: p.Config[api.BackupsRepository], Schedule: p.Config[api.BackupsSchedule],
+		Repository: p.Config[api.BackupsRepository], Schedule: p.Config[api.BackupsSchedule], Keep: p.Config[api.BackupsKeep],
+		Unprotected: schedules.isUnprotected(p), OmittedDisks: OmittedDisks(view, p),
 		Excluded: state.ExcludesBackups(p.Config), LacksData: view.LacksData(p.ID), DataUnknown: s.cfg.Refills.IsUndecided(view, p),
 	}
 	if name := view.MemberName(p.MemberID); name != "" && view.Cluster().Enabled {
@@ -97,12 +127,22 @@ func (s *Service) Status(view *state.View, p state.Subject, restricted bool) api
 	} else {
 		out.VolumeIDs = includedVolumes(view, p.Instance)
 	}
-	if status, ok := view.BackupStatus(p.ID); ok {
-		shown := *status
-		if restricted && shown.Failure != "" && !shown.IsPublic {
-			shown.Failure = "an administrator can see the cause"
-		}
-		out.LastBackupAt, out.Problem = status.LastBackup(), SubjectProblem(view, &shown, s.cfg.Now())
+	status, ok := view.BackupStatus(p.ID)
+	if !ok {
+		return out
+	}
+	shown := *status
+	if restricted && shown.Failure != "" && !shown.IsPublic {
+		shown.Failure = "an administrator can see the cause"
+	}
+	out.LastBackupAt, out.Problem = status.LastBackup(), schedules.Problem(&shown, s.cfg.Now())
+	if schedules.defersToInstance(status) {
+		out.LastBackupAt = status.LastBackupAnywhere()
+		return out
+	}
+	out.Repository, out.Schedule = cmp.Or(status.Repository, out.Repository), cmp.Or(status.Schedule, out.Schedule)
+	if r, err := view.BackupRepository(status.Repository); err == nil && status.IsDefault {
+		out.DefaultSchedule, out.Keep = true, cmp.Or(out.Keep, setting(r, schema.RepositoryDefaultKeep))
 	}
 	return out
 }
@@ -118,11 +158,15 @@ func isOverdue(text, id string, last, now time.Time) bool {
 	return last.Before(deadline) && isDue(text, id, last, deadline)
 }
 
-// SubjectProblem says why the backups of a subject fail, are overdue or cannot be restored; "" if all is well. A paused repository has
+// Problem says why the backups of a subject fail, are overdue or cannot be restored; "" if all is well. A paused repository has
 // its own warning.
-func SubjectProblem(view *state.View, status *state.BackupStatus, now time.Time) string {
+func (sc Schedules) Problem(status *state.BackupStatus, now time.Time) string {
+	view := sc.view
 	p, _ := view.Subject(status.Subject)
-	if problem := scheduleProblem(view, p, status, now); problem != "" || state.ExcludesBackups(p.Config) {
+	if state.ExcludesBackups(p.Config) {
+		return ""
+	}
+	if problem := scheduleProblem(view, p, status, now); problem != "" && !sc.defersToInstance(status) {
 		return problem
 	}
 	for _, r := range view.BackupRepositories() {
@@ -159,7 +203,7 @@ func scheduleProblem(view *state.View, p state.Subject, status *state.BackupStat
 		return fmt.Sprintf("%s is set, but %s is not", api.BackupsSchedule, api.BackupsRepository)
 	case missing != nil:
 		return fmt.Sprintf("the backup repository %q does not exist", status.Repository)
-	case status.Schedule != "" && view.PermitBackup(p.Project) != nil:
+	case status.Schedule != "" && isScheduleBlocked(view, p):
 		return "the project does not allow backups; an administrator can set restricted.backups=allow"
 	case r.Paused:
 		return ""
@@ -174,7 +218,7 @@ func scheduleProblem(view *state.View, p state.Subject, status *state.BackupStat
 }
 
 // RepositoryProblems says what an administrator has to do about a repository, the most urgent first.
-func RepositoryProblems(r *state.BackupRepository, now time.Time) []string {
+func RepositoryProblems(view *state.View, r *state.BackupRepository, now time.Time) []string {
 	problems := []string{}
 	add := func(applies bool, format string, args ...any) {
 		if applies {
@@ -183,6 +227,8 @@ func RepositoryProblems(r *state.BackupRepository, now time.Time) []string {
 	}
 	m := r.Maintenance
 	add(m.Damage != "", "a check has found damage; after a repair, run incus backup verify %s: %s", r.Name, m.Damage)
+	add(r.Vanished > 0, "%s vanished; incus backup verify %s names them; if that is intended, run: incus backup repo acknowledge %[2]s",
+		api.Counted(r.Vanished, "backup"), r.Name)
 	add(r.Superseded, "it is paused, because a cluster that was rebuilt or recovered from this one uses it; shut this cluster down, "+
 		"or shut the other one down and run: incus backup repo resume %s", r.Name)
 	add(r.Paused && !r.Superseded, "it is paused, so nothing is backed up; resume with: incus backup repo resume %s", r.Name)
@@ -192,6 +238,9 @@ func RepositoryProblems(r *state.BackupRepository, now time.Time) []string {
 		add(m.Failure != "", "the latest maintenance has failed: %s", m.Failure)
 		add(m.Failure == "" && isOverdue(setting(r, schema.RepositoryMaintenance), r.ID, m.LastRun, now.Add(-24*time.Hour)),
 			"its maintenance is overdue")
+		if late := overdueImages(view, r, now); len(late) > 0 {
+			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause", api.Counted(len(late), "image"), late[0].Fingerprint)
+		}
 	}
 	add(!r.KitConfirmed, "store its recovery kit outside the cluster, and then run: incus backup repo confirm %s", r.Name)
 	return problems

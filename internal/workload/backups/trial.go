@@ -49,7 +49,7 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 			return fmt.Errorf("Trial restore of backup %.8s of %q: %w", b.ID, b.Name, err) //nolint // shown to the user
 		}
 	}
-	if len(tried)+len(in.defects)+len(in.lostDefects) == 0 {
+	if len(tried)+len(in.defects)+len(in.lostDefects)+len(in.vanished) == 0 {
 		return api.Errorf(api.NotFound, "The repository has no backup of an existing or lost instance or volume to restore").
 			WithHint("create one first: incus backup create --all")
 	}
@@ -72,7 +72,7 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 		if len(in.defects)+len(in.lostDefects) == 0 {
 			w.result.RestoreTestedAt = t.cfg.Now().UTC()
 		}
-		return in.defectsError(r)
+		return in.findingsError(r)
 	})
 }
 

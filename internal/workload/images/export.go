@@ -102,7 +102,8 @@ func (s *Service) Has(fingerprint string) bool {
 // PathFiles is the path at which a member gives other members the files of an image; the fingerprint comes after it.
 const PathFiles = "/internal/images/"
 
-// fetch copies the files of an image from another member. It keeps undamaged files that have arrived meanwhile.
+// fetch copies the files of an image from another member, or else from its source or a backup. It keeps undamaged files that have
+// arrived meanwhile.
 func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, progress func(string)) error {
 	defer s.locks.Lock(fingerprint)()
 	if !damaged && s.Has(fingerprint) {
@@ -145,6 +146,12 @@ func (s *Service) fetch(ctx context.Context, fingerprint string, damaged bool, p
 	}
 	if u, err := s.fromSource(ctx, view, fingerprint, progress); err == nil {
 		return take(u)
+	}
+	switch u, err := s.fromBackup(ctx, fingerprint, progress); {
+	case err == nil:
+		return take(u)
+	case !errors.Is(err, api.NotFound):
+		s.cfg.Log.Warn("cannot restore image from a backup", "fingerprint", fingerprint, "err", err)
 	}
 	return why
 }

@@ -64,6 +64,8 @@ type Service struct {
 	// listed identifies the pools of the last complete listing, and logged has the unknown images that were logged.
 	// Only Run uses them.
 	listed, logged []string
+	// backups is nil until UseBackups is called.
+	backups Backups
 	// ownKey seals the secrets of a server without a cluster.
 	ownKey [32]byte
 }

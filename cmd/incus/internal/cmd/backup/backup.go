@@ -21,8 +21,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		repoCommand(a), createCommand(a), listCommand(a), statusCommand(a), restoreCommand(a), fileCommand(a),
 		verifyCommand(a), pruneCommand(a), deleteCommand(a), dismissCommand(a))
 	cmd.Example = "  incus backup repo add offsite s3:https://s3.example.org/bucket --env-file keys.env --kit kit.txt\n" +
-		"  incus profile set default backups.repository=offsite backups.schedule=@daily backups.keep=\"daily=7 weekly=4\"\n" +
-		"  incus backup create --all\n  incus backup restore web"
+		"  incus backup status --all-projects\n  incus backup restore web"
 	return cmd
 }
 

@@ -52,6 +52,7 @@ func addCommand(r *repoResource) *cobra.Command {
 	cmd.Long = "Add a backup repository.\n\n" +
 		"The URL is an absolute path that all members share, or begins with s3:, rest: or sftp:. An empty location\n" +
 		"is initialized, with a generated password unless the env file has RESTIC_PASSWORD.\n\n" +
+		"The first repository becomes the default; see incus backup repo default --help.\n\n" +
 		"The recovery kit has the URL, the password and the credentials. It is written first, to stdout or to the\n" +
 		"file of --kit. If that file exists, its repository must exist too, and the URL may be omitted."
 	cmd.Example = r.Example("add", "s3:https://s3.example.org/bucket --env-file keys.env --kit kit.txt") + "\n" +
@@ -102,6 +103,9 @@ func addRepository(ctx context.Context, a *cli.App, c *client.Client, post api.B
 		report = a.Noticef // stdout has the kit
 	}
 	report("Backup repository %s added.", post.Name)
+	if r, _, err := c.BackupRepository(ctx, post.Name); err == nil && r.Default {
+		report("%s", defaultNotice)
+	}
 	report("Store the recovery kit outside the cluster, and then run: incus backup repo confirm %s", post.Name)
 	return nil
 }

@@ -22,9 +22,10 @@ func createCommand(a *cli.App) *cobra.Command {
 		Use: "create [<remote>:][<instance>...]", Short: "Back up instances, volumes and the cluster state",
 		Long: "Back up instances, volumes and the cluster state.\n\n" +
 			"The backup of an instance has its configuration, its root disk and its attached volumes, all from one\n" +
-			"moment. The repository is that of --repo, or else that of backups.repository, or else the only one.\n\n" +
+			"moment. The repository is that of --repo, or else that of backups.repository, or else the default.\n\n" +
 			"--all backs up the instances and the other volumes of all projects, or of --project, except those with\n" +
-			"backups.exclude. For an administrator, it then backs up the cluster state. It continues after a failure.",
+			"backups.exclude. For an administrator, it then backs up the images that cannot be downloaded again, and\n" +
+			"the cluster state. It continues after a failure.",
 		Example: "  incus backup create web db\n  incus backup create --volume local/data\n  incus backup create --all",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
@@ -158,6 +159,9 @@ func (cr *creator) report(err error) {
 func (cr *creator) backUp(ctx context.Context, subject api.BackupStatus) error {
 	name := describe(subject.Project, subject.BackupSubject)
 	repository := cmp.Or(cr.override, subject.Repository)
+	if defaults := filter(cr.repositories, func(r api.BackupRepository) bool { return r.Default }); len(defaults) > 0 {
+		repository = cmp.Or(repository, defaults[0].Name)
+	}
 	if repository == "" && len(cr.repositories) > 1 {
 		return api.Errorf(api.BadRequest, "The %s has no repository, and there are several", name).
 			WithHint("set %s, or use --repo NAME", api.BackupsRepository)
@@ -177,8 +181,12 @@ func (cr *creator) backUp(ctx context.Context, subject api.BackupStatus) error {
 	}
 	cr.output.Lock()
 	defer cr.output.Unlock()
-	cr.app.Infof("Backup %s of %s created in %s (size %s, added %s)",
+	result := fmt.Sprintf("Backup %s of %s created in %s (size %s, added %s)",
 		shortID(b), name, b.Repository, formatSize(b.Size), formatSize(b.Added))
+	if len(b.OmittedDisks) > 0 {
+		result += ", but " + cli.IncompleteBackup(b.OmittedDisks)
+	}
+	cr.app.Infof("%s", result)
 	return nil
 }
 

@@ -36,6 +36,8 @@ func backupColumns(a *cli.App, f table.Format) []listing.Column[api.OffsiteBacku
 				return b.Type + " (" + printable(b.Defect) + ")"
 			case b.Foreign:
 				return b.Type + " (foreign)"
+			case len(b.OmittedDisks) > 0:
+				return b.Type + " (incomplete)"
 			}
 			return b.Type
 		}},
@@ -57,7 +59,8 @@ func listCommand(a *cli.App) *cobra.Command {
 		Long: "List backups, oldest first, also those of deleted instances and volumes.\n\n" +
 			"A name selects the backups of its current bearer, also under former names, and all that carry the name.\n" +
 			"A foreign backup was written by another cluster. The type also shows a defect, such as \"truncated\";\n" +
-			"such a backup is restored only by its ID.\n\n" + listing.ColumnHelp(backupColumns(a, table.Format{})),
+			"such a backup is restored only by its ID. An incomplete backup lacks a writable host path, and is\n" +
+			"restored as usual.\n\n" + listing.ColumnHelp(backupColumns(a, table.Format{})),
 		Example: "  incus backup list\n  incus backup list web\n  incus backup list --volume local/data",
 		Args:    cli.ArgsRange(0, 1),
 	}
@@ -144,7 +147,7 @@ func statusCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status [<remote>:]", Short: "Show how instances and volumes are backed up",
 		Long: "Show how instances and volumes are backed up.\n\n" +
-			"The last backup is the latest one in backups.repository or, without that key, in any repository.\n" +
+			"The last backup is the latest one in its repository or, without one, in any repository.\n" +
 			"The command does not access the repositories; incus backup verify does.\n\n" +
 			listing.ColumnHelp(columns),
 		Example: "  incus backup status --all-projects", Args: cli.ArgsRange(0, 1), ValidArgsFunction: a.CompleteRemotes(),
@@ -173,6 +176,8 @@ func statusMessage(s api.BackupStatus, includedIn []string) string {
 		return printable(s.Problem)
 	case s.Excluded:
 		return "excluded"
+	case len(s.OmittedDisks) > 0:
+		return cli.IncompleteBackup(s.OmittedDisks)
 	case s.Unprotected:
 		return "no schedule"
 	case len(includedIn) > 0:

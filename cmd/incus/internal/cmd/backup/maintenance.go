@@ -34,9 +34,9 @@ func verifyCommand(a *cli.App) *cobra.Command {
 			}
 			return a.ReportSuccess(runOn(ctx, a, c, name, post, "Verifying "+name), done, name)
 		})
-	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. The command also fails if the latest backup of an existing or lost instance or\n" +
-		"volume is missing, truncated or dated in the future. With --restore, each of those backups is then restored\n" +
-		"into a temporary volume of the real size, and compared with the repository."
+	cmd.Long = cmd.Short + ".\n\nBackups wait meanwhile. The command also fails if any backup has vanished, or if the latest one of\n" +
+		"an existing or lost instance or volume is truncated or dated in the future. With --restore, each latest backup\n" +
+		"is then restored into a temporary volume of the real size, and compared with the repository."
 	cmd.Example = "  incus backup verify offsite\n  incus backup verify offsite --restore --storage local"
 	cmd.Flags().BoolVar(&post.Restore, "restore", false, "Also try to restore the latest backups")
 	cmd.Flags().StringVarP(&post.Pool, "storage", "s", "", "Storage `POOL` for all temporary volumes; the sizes of other pools' volumes are not tested")
@@ -50,8 +50,8 @@ func pruneCommand(a *cli.App) *cobra.Command {
 			err := runOn(ctx, a, c, name, api.BackupRepositoryStatePost{Action: api.RepositoryPrune}, "Pruning "+name)
 			return a.ReportSuccess(err, "Backup repository %s pruned", name)
 		})
-	cmd.Long = cmd.Short + ".\n\nThe command checks the structure of the repository, and then applies backups.keep and cluster.keep,\n" +
-		"as the scheduled maintenance does."
+	cmd.Long = cmd.Short + ".\n\nThe command checks the structure of the repository, and then applies backups.keep, default.keep and\n" +
+		"cluster.keep, as the scheduled maintenance does."
 	cmd.Example = "  incus backup prune offsite"
 	return cmd
 }
@@ -194,8 +194,11 @@ func deleteQuestion(a *cli.App, backups []api.OffsiteBackup) string {
 	var question strings.Builder
 	for _, b := range backups {
 		subject := describe(b.Project, b.BackupSubject)
-		if b.Type == api.BackupOfCluster {
+		switch b.Type {
+		case api.BackupOfCluster:
 			subject = "the cluster state"
+		case api.BackupOfImage:
+			subject = "image " + printable(b.Name)
 		}
 		fmt.Fprintf(&question, "  %s  %s  %s\n", shortID(b), a.FormatTime(b.CreatedAt), subject)
 	}

@@ -42,6 +42,12 @@ func repoCommand(a *cli.App) *cobra.Command {
 		r.ShowCommand(), r.GetCommand(), r.SetCommand(), r.UnsetCommand(), r.EditCommand(),
 		stateCommand(r, api.RepositoryConfirm, "Confirm that the recovery kit is stored outside the cluster",
 			"A warning stays until then, and returns when the URL or the credentials change.", "Recovery kit of %s confirmed"),
+		stateCommand(r, api.RepositoryMakeDefault, "Make a backup repository the default",
+			"It gets a daily backup of every instance and volume in all projects, and the images that cannot be\n"+
+				"downloaded again. The keys backups.repository, backups.schedule, backups.keep and backups.exclude\n"+
+				"override that. The default retention expires only the backups of the default schedule.",
+			"Backup repository %s is the default.\n"+defaultNotice),
+		acknowledgeCommand(r),
 		stateCommand(r, api.RepositoryPause, "Stop writing to a backup repository",
 			"No backup is taken, verified or deleted until it is resumed. Restores still work.", "Backup repository %s paused"),
 		stateCommand(r, api.RepositoryResume, "Resume writing to a backup repository",
@@ -49,6 +55,28 @@ func repoCommand(a *cli.App) *cobra.Command {
 				"stops writing to it. Do not resume in a drill.",
 			"Backup repository %s resumed"))
 	cmd.Aliases = []string{"repository"}
+	return cmd
+}
+
+const defaultNotice = "It backs up everything that is not excluded, starting now; see incus backup status --all-projects"
+
+func acknowledgeCommand(r *repoResource) *cobra.Command {
+	cmd := r.Command(r.Usage(api.RepositoryAcknowledge), "Give up the backups that have vanished from a repository", 1, 1,
+		func(ctx context.Context, c *client.Client, name string, _ []string) error {
+			op, err := c.RunOnBackupRepository(ctx, name, api.BackupRepositoryStatePost{Action: api.RepositoryAcknowledge})
+			if err == nil {
+				op, err = r.App.WaitOrCancel(ctx, c, op, "Listing "+name)
+			}
+			if err != nil {
+				return err
+			}
+			count, _ := op.Metadata["acknowledged"].(float64)
+			r.App.Infof("Vanished backups acknowledged: %.0f", count)
+			return nil
+		})
+	cmd.Long = cmd.Short + ".\n\nAfter backups were deleted with restic, or lost, incus backup verify fails and names them until you run this\n" +
+		"command. It deletes nothing."
+	cmd.Example = r.Example(api.RepositoryAcknowledge, "")
 	return cmd
 }
 
@@ -63,6 +91,7 @@ func stateCommand(r *repoResource, action, short, details, doneFormat string) *c
 func repoListCommand(a *cli.App) *cobra.Command {
 	columns := []listing.Column[api.BackupRepository]{
 		{Key: 'n', Title: "NAME", Cell: func(r api.BackupRepository) string { return r.Name }},
+		{Key: 'D', Title: "DEFAULT", Cell: func(r api.BackupRepository) string { return cli.YesNo(r.Default) }},
 		{Key: 'u', Title: "URL", Cell: func(r api.BackupRepository) string { return r.URL }},
 		{Key: 'd', Title: "DESCRIPTION", Cell: func(r api.BackupRepository) string { return r.Description }},
 		{Key: 'b', Title: "CLUSTER BACKUP", Cell: func(r api.BackupRepository) string { return a.FormatTime(r.ClusterBackupAt) }},
@@ -79,7 +108,7 @@ func repoListCommand(a *cli.App) *cobra.Command {
 			return c.BackupRepositories(ctx)
 		}),
 	}
-	flags.Register(cmd, "nubcp")
+	flags.Register(cmd, "nDubcp")
 	flags.Optional = "u"
 	return cmd
 }

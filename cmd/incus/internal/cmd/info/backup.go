@@ -13,12 +13,9 @@ import (
 
 // writeBackupStatus prints how an instance is backed up, if it has a repository. It prints nothing if the server cannot tell.
 func writeBackupStatus(ctx context.Context, a *cli.App, c *client.Client, i *api.InstanceFull) {
-	if i.ExpandedConfig[api.BackupsRepository] == "" {
-		return
-	}
 	statuses, _ := c.BackupStatuses(ctx, false)
 	n := slices.IndexFunc(statuses, func(s api.BackupStatus) bool { return s.Type == api.BackupOfInstance && s.Name == i.Name })
-	if n < 0 || statuses[n].Excluded {
+	if n < 0 || statuses[n].Excluded || statuses[n].Repository == "" {
 		return
 	}
 	s := statuses[n]
@@ -28,5 +25,8 @@ func writeBackupStatus(ctx context.Context, a *cli.App, c *client.Client, i *api
 		o.line("Schedule", s.Schedule)
 		o.line("Last backup", cmp.Or(a.FormatTime(s.LastBackupAt), "none"))
 		o.line("Problem", s.Problem)
+		if len(s.OmittedDisks) > 0 {
+			o.line("Content", cli.IncompleteBackup(s.OmittedDisks))
+		}
 	})
 }

@@ -73,7 +73,7 @@ export function chooseProfiles(c, profiles) {
       html`<p>A later profile overrides an earlier one, and the container's own settings override all.</p>`,
       names.map((name) => checkField(`profile.${name}`, name, { defaultChecked: c.profiles.includes(name) })),
       loses(values, "replication.interval") && html`<p class="bad">This ends the replication, and deletes the replica.</p>`,
-      loses(values, "backups.schedule") && html`<p class="bad">This ends the scheduled backups.</p>`,
+      loses(values, "backups.schedule") && html`<p class="bad">This ends the backup schedule of that profile.</p>`,
     ],
     steps(values) {
       const chosen = names.filter((name) => values[`profile.${name}`]);

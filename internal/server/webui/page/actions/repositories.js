@@ -95,6 +95,7 @@ export function addRepository() {
             textField(name, label, { type: /SECRET|PASSWORD/.test(name) ? "password" : "text" }),
           ),
         ),
+        html`<p>The first repository backs up all containers and volumes at once, and then daily.</p>`,
         checkField("exists", "The repository exists already"),
         values.exists &&
           textField("password", "Its password", { required: true, type: "password", help: "RESTIC_PASSWORD in its recovery kit." }),
@@ -117,7 +118,7 @@ export function addRepository() {
 }
 
 /** @type {Config} */
-const stateIcons = { confirm: "check", verify: "check", pause: "pause", resume: "start" };
+const stateIcons = { confirm: "check", default: "backup", acknowledge: "check", verify: "check", pause: "pause", resume: "start" };
 
 /** @type {(r: Repository, action: string, effect: string, words?: string[]) => Action} */
 const stateAction = (r, action, effect, words = ["repo", action]) => ({
@@ -141,6 +142,18 @@ export const confirmKit = (r) => ({
 });
 
 /** @type {(r: Repository) => Action} */
+const makeDefault = (r) => ({
+  ...stateAction(r, "default", "It backs up all containers and volumes without a schedule of their own at once, and then daily."),
+  verb: "Make default",
+});
+
+/** @type {(r: Repository) => Action} */
+const acknowledge = (r) => ({
+  ...stateAction(r, "acknowledge", "The cluster stops reporting the backups that have vanished. A verification names them."),
+  subject: `the vanished backups of ${r.name}`,
+});
+
+/** @type {(r: Repository) => Action} */
 const resume = (r) => ({
   ...stateAction(r, "resume", ""),
   isDestructive: Boolean(r.restored_from),
@@ -154,6 +167,8 @@ const resume = (r) => ({
 /** @type {(r: Repository) => Action[]} */
 export const repositoryActions = (r) => [
   stateAction(r, "verify", "This reads and checks all data of the repository. Backups wait meanwhile.", ["verify"]),
+  ...(r.default ? [] : [makeDefault(r)]),
+  ...(r.vanished ? [acknowledge(r)] : []),
   r.paused ? resume(r) : stateAction(r, "pause", "Nothing is backed up to the repository until you resume it. Restores still work."),
   {
     ...deletion({

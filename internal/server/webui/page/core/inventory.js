@@ -74,6 +74,16 @@ export const excludesVolumes = ({ container, backup }) =>
   backup !== undefined && attachedVolumes(container).length > (backup.volume_ids?.length ?? 0);
 
 /**
+ * incompleteText says which host paths the backups of a container lack, or returns "".
+ * @param {{omitted_disks?: string[]} | undefined} status
+ */
+export const incompleteText = (status) =>
+  status?.omitted_disks?.length
+    ? `Incomplete: no backup has the host path of ${status.omitted_disks.join(", ")}. ` +
+      "Move its data into a volume, or set backups.exclude=true on the disk."
+    : "";
+
+/**
  * needsPermission returns why a restricted project forbids an action, or "".
  * @param {Project | undefined} project
  * @param {string} key a restriction whose default is to block

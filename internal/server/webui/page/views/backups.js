@@ -17,6 +17,7 @@ import { isAdministrator, isClustered, needsMember } from "../core/cluster.js";
 import { containerPage } from "../core/containers.js";
 import { ago, bytes, capitalized, date } from "../core/format.js";
 import { html } from "../core/html.js";
+import { incompleteText } from "../core/inventory.js";
 import { scheduleText } from "../core/keys.js";
 import { useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
@@ -89,8 +90,8 @@ function statusTable(statuses, repositories, projects) {
       {
         name: "Problem",
         kind: "text",
-        value: (s) => s.problem ?? "",
-        cell: (s) => s.problem && html`<span class="bad">${s.problem}</span>`,
+        value: (s) => s.problem || incompleteText(s),
+        cell: (s) => (s.problem ? html`<span class="bad">${s.problem}</span>` : html`<span class="doubt">${incompleteText(s)}</span>`),
       },
       {
         name: "Actions",
@@ -136,7 +137,7 @@ function deletedTable(backups, statuses, missing, projects) {
   /** @type {Map<string, Backup[]>} */
   const versions = new Map();
   for (const backup of backups) {
-    if (backup.type === "cluster" || listed.has(backup.subject_id)) continue;
+    if (["cluster", "image"].includes(backup.type) || listed.has(backup.subject_id)) continue;
     versions.set(backup.subject_id, [...(versions.get(backup.subject_id) ?? []), backup]);
   }
   return table({
@@ -184,7 +185,7 @@ const repositoryTable = (rows) =>
     sort: "Name",
     empty: "There is no repository, so nothing can be backed up.",
     columns: [
-      { name: "Name", kind: "text", value: (r) => r.name, cell: (r) => html`${r.name}<small>${r.url}</small>` },
+      { name: "Name", kind: "text", value: (r) => r.name, cell: (r) => html`${r.name}${r.default && " (default)"}<small>${r.url}</small>` },
       isAdministrator() && { name: "Status", kind: "text", cell: repositoryStatus },
       isAdministrator() && { name: "Checked", cell: (r) => ago(r.checked_at) },
       isAdministrator() && {

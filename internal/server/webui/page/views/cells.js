@@ -53,8 +53,11 @@ export const itemColumns = {
   backup: {
     name: "Backup",
     value: ({ backup }) => Date.parse(backup?.last_backup_at ?? "") || 0,
-    cell: ({ backup }) =>
-      backup?.problem ? badge("Failing") : isTime(backup?.last_backup_at) && html`<time>${ago(backup.last_backup_at)}</time>`,
+    cell({ backup }) {
+      if (backup?.problem) return badge("Failing");
+      if (backup?.omitted_disks) return badge("Incomplete", "doubt");
+      return isTime(backup?.last_backup_at) && html`<time>${ago(backup.last_backup_at)}</time>`;
+    },
   },
 };
 

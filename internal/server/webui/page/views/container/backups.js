@@ -3,9 +3,9 @@
 import { backUp, copyBackup, restoreBackup, schedule, shortID } from "../../actions/backups.js";
 import { volumeNames } from "../../actions/snapshots.js";
 import { get, path } from "../../core/api.js";
-import { setting } from "../../core/containers.js";
 import { ago, bytes, date } from "../../core/format.js";
 import { html } from "../../core/html.js";
+import { incompleteText } from "../../core/inventory.js";
 import { retentionText, scheduleText } from "../../core/keys.js";
 import { useResource } from "../../core/resource.js";
 import { pageURL } from "../../core/router.js";
@@ -38,7 +38,7 @@ function History({ container: c, status, repository }) {
         {
           name: "Taken",
           value: (b) => Date.parse(b.created_at),
-          cell: (b) => [date(b.created_at), " ", b.defect && badge(b.defect, "bad")],
+          cell: (b) => [date(b.created_at), " ", b.defect && badge(b.defect, "bad"), b.omitted_disks && badge("incomplete", "doubt")],
         },
         { name: "ID", cell: (b) => html`<code>${shortID(b)}</code>` },
         { name: "Volumes", kind: "text", value: volumeNames },
@@ -57,10 +57,11 @@ export function Backups({ item }) {
     "Latest backup": (status?.repository || status?.last_backup_at) && ago(status.last_backup_at),
     Schedule: status?.excluded ? "excluded by backups.exclude" : scheduleText(status?.schedule ?? "") || "none",
     Repository: status?.repository,
-    Keep: retentionText(setting(c, "backups.keep")) || "all",
+    Keep: retentionText(status?.keep ?? "") || "all",
   });
   return loaded(useResource(sources.repositories), (repositories) => [
     status?.problem && notice("bad", status.problem),
+    status?.omitted_disks && notice("doubt", incompleteText(status)),
     card(
       "",
       toolbar(
