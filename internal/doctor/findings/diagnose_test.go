@@ -733,6 +733,17 @@ var cases = []struct {
 		[]string{"192.0.2.1 of network lan", "volume local/data in project shop, instance web", "incus import"},
 	},
 	{
+		"a volume with two writers", 3,
+		func(e *Evidence) {
+			e.Clustered = true
+			e.SharedVolumes = []SharedVolume{{
+				Volume:  api.RecordWithoutData{Type: api.VolumeCustom, Project: api.DefaultProject, Pool: "local", Name: "data", Location: "m1"},
+				Writers: []api.RecordWithoutData{{Project: api.DefaultProject, Name: "shop"}, {Project: "lab", Name: "test"}},
+			}}
+		},
+		[]string{"notice volume_shared m1"}, []string{"volume local/data has several writers: instance shop, instance test in project lab"},
+	},
+	{
 		"a removal that does not end", 3,
 		func(e *Evidence) { e.member("m2").Removing = now.Add(-11 * time.Minute) },
 		[]string{"warning removal_stuck m2"}, []string{"check its progress: incus cluster show m2"},

@@ -218,6 +218,32 @@ func TestCapturedSubvolumesCanBeCreatedAgain(t *testing.T) {
 	})
 }
 
+func TestConformanceCopiesOfAGroupAreOfOneMoment(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		g := newCapturedGroup(t, m, p)
+		var copies []Volume
+		for _, source := range g.sources {
+			to := source.Volume
+			to.ID, to.Name = "copy-"+to.ID, "copy"
+			copies = append(copies, to)
+		}
+		err := m.CopyVolumes(t.Context(), g.sources, copies, func(context.Context) (func(), error) { return nil, errInjected })
+		if !errors.Is(err, errInjected) {
+			t.Errorf("after a failed freeze: %v", err)
+		}
+		must(t, m.CopyVolumes(t.Context(), g.sources, copies, g.freeze))
+		for n, source := range g.sources {
+			dir, err := m.MountVolume(t.Context(), source.Pool, copies[n])
+			must(t, err)
+			requireVersionIn(t, dir, "frozen")
+			must(t, m.DeleteVolume(t.Context(), source.Pool, copies[n]))
+		}
+		g.deleteSources(m)
+		requireEmptyPool(t, m, p)
+		requireEmptyPool(t, m, g.sources[2].Pool)
+	})
+}
+
 func TestConformanceCopyHasTheContentOfTheFreeze(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		g := newCapturedGroup(t, m, p)

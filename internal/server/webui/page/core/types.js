@@ -29,7 +29,8 @@
  *   disk: Record<string, {usage: number, total: number}> | null, network: Record<string, Interface> | null,
  *   health?: {status: string, failure: string}, restarts?: {count: number, cause: string},
  *   last_exit?: {code: number, at: string}}} ContainerState
- * @typedef {{name: string, created_at: string, expires_at: string, volumes?: {pool: string, name: string}[]}} Snapshot
+ * @typedef {{name: string, created_at: string, expires_at: string, volumes?: {pool: string, name: string}[],
+ *   expanded_devices?: Record<string, Config>}} Snapshot
  * @typedef {{instance: string, project: string, owner: string, owner_online: boolean, holder: string, holder_online: boolean,
  *   owner_unavailable_pool?: string, epoch: number, state: string, interval: string, captured_at: string, age_seconds: number,
  *   failure?: string, failover: string, failover_reason?: string, verified_at?: string, difference?: string,
