@@ -35,7 +35,11 @@ func (p *planner) warnOfBackups(r ref, config map[string]string) {
 	if name == "" {
 		return
 	}
-	if _, err := p.cluster.BackupRepository(name); err != nil {
+	_, missing := p.cluster.BackupRepository(name)
+	if fallback, ok := p.cluster.DefaultBackupRepository(); ok && missing != nil {
+		name, missing = fallback.Name, nil
+	}
+	if missing != nil {
 		p.warn("The backups of the %s stop until the cluster has a repository %q: incus backup repo add %[2]s --kit FILE", r, name)
 	} else {
 		p.warn("The backups of the %s go to the cluster's repository %q from now on", r, name)

@@ -381,7 +381,7 @@ func offsiteEndpoints() map[string]endpoint {
 		"PATCH " + one:               describe("Update a backup repository", edits[api.BackupRepositoryPut]()),
 		"DELETE " + one:              describe("Remove a backup repository from the cluster, and keep its content", done),
 		"PUT " + one + "/connection": describe("Change a backup repository's URL or credentials", accepts[api.BackupConnection](), done),
-		"POST " + one + "/state": describe("Confirm, pause, resume, prune or verify a backup repository, or back up the cluster state",
+		"POST " + one + "/state": describe("Act on a backup repository, for example to verify it or to make it the default",
 			accepts[api.BackupRepositoryStatePost](), done, async),
 		"GET " + backups:  describe("List the backups in a repository", project, allProjects, list[api.OffsiteBackup]()),
 		"POST " + backups: describe("Back up an instance or a custom volume to a repository", project, accepts[api.OffsiteBackupsPost](), async),
