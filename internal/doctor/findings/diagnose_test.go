@@ -884,6 +884,13 @@ var cases = []struct {
 		[]string{"warning backup_unscheduled"}, []string{"volume local/data in project shop", "backups.exclude=true"},
 	},
 	{
+		"backups without a host path", 3,
+		func(e *Evidence) {
+			e.Incomplete = []IncompleteBackups{{Instance: api.RecordWithoutData{Project: "shop", Name: "web"}, Disks: []string{"media"}}}
+		},
+		[]string{"warning backup_incomplete"}, []string{"incus config device set web media backups.exclude=true --project shop"},
+	},
+	{
 		"a stale replica and a diverged copy", 3,
 		func(e *Evidence) {
 			e.Members[1].Replicas, e.Members[2].Diverged = []string{"db: stale"}, []string{"db: diverged"}

@@ -38,14 +38,14 @@
  * @typedef {{id: string, instance: string, project: string, location: string, available: boolean, diverged_at: string,
  *   created_at: string}} DivergedCopy
  * @typedef {{name: string, url: string, paused: boolean, kit_confirmed: boolean, checked_at?: string,
- *   restored_from?: string, problems: string[] | null}} Repository
+ *   default: boolean, vanished?: number, restored_from?: string, problems: string[] | null}} Repository
  * @typedef {{id: string, repository: string, type: string, subject_id: string, name: string, created_at: string, size: number,
- *   project?: string, pool?: string, default_for?: string[], predecessor?: boolean,
+ *   project?: string, pool?: string, default_for?: string[], predecessor?: boolean, omitted_disks?: string[],
  *   added: number, foreign?: boolean, defect?: string, volumes?: {subject_id: string, pool: string, name: string}[]}} Backup
  * @typedef {{type: string, project: string, subject_id: string, name: string, repository: string, schedule: string,
  *   origins?: string[],
  *   pool?: string, location: string, excluded: boolean, volume_ids?: string[], last_backup_at?: string, problem?: string,
- *   unprotected?: boolean}} BackupStatus
+ *   unprotected?: boolean, keep?: string, omitted_disks?: string[]}} BackupStatus
  * @typedef {{id: string, time: string, user: string, action: string, object: string, project?: string, detail?: string, keys?: string[],
  *   more_keys?: number, member: string, result: string, reason?: string}} AuditEntry
  * @typedef {{id: string, class: string, description: string, created_at: string, status: string, status_code: number, err: string,
