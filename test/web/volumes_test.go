@@ -37,3 +37,17 @@ func TestFormsNeitherHideNorIgnoreData(t *testing.T) {
 	b.begin("Add a volume to app", "directory=/data")
 	b.sees("dialog .notice", "unused volume app-data in local on m2")
 }
+
+//test:long
+func TestForwardShowsThatItsContainerWasDeleted(t *testing.T) {
+	servers.Need(t, "nft", "dnsmasq")
+	s := newCluster(t, 1, 1)[0]
+	s.Incus("network", "create", "net0", "bridge.mode=overlay", "ipv4.address=10.7.0.1/24", "ipv6.address=none")
+	s.Incus("create", "tiny", "app", "--network", "net0")
+	s.Incus("network", "forward", "port", "add", "net0", "192.0.2.50", "tcp", "80", "app", "--create")
+	b := administrator(s)
+	b.visit("forwards/net0/192.0.2.50")
+	b.sees("[aria-label=Ports] tbody", `80\s+app`)
+	s.Incus("delete", "app")
+	b.sees("[aria-label=Ports] tbody", `80\s+deleted`)
+}

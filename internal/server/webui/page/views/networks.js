@@ -43,12 +43,15 @@ export const Networks = ({ segments }) =>
 /** @param {NetworkForward} f */
 export const forwardSegments = (f) => [f.network, f.listen_address, isClustered() ? f.location : ""].filter(Boolean);
 
-/** @type {(f: Forward, address: string) => string} the address, with its container if the server knows it */
-function targetText(f, address) {
-  if (f.dead_targets?.includes(address)) return `${address} (dead: no container)`;
+/** @type {(f: Forward, address: string) => string} the container at a target; empty if the server does not know it */
+function containerText(f, address) {
+  if (f.dead_targets?.includes(address)) return "deleted, so nothing answers";
   const url = f.target_instances?.[address];
-  return url ? `${address} (${qualified(containerAt(url))})` : address;
+  return url ? qualified(containerAt(url)) : "";
 }
+
+/** @type {(f: Forward, address: string) => string} */
+const targetText = (f, address) => (containerText(f, address) ? `${address} (${containerText(f, address)})` : address);
 
 /** @param {Forward} f */
 const portTexts = (f) =>
@@ -64,8 +67,9 @@ const portTable = (forward) =>
     empty: "The forward has no ports.",
     columns: [
       { name: "Port", value: portKey },
-      { name: "Target", value: (port) => targetText(forward, port.target_address) },
+      { name: "Target", value: (port) => port.target_address },
       { name: "Target port", value: (port) => port.target_port || port.listen_port },
+      { name: "Container", value: (port) => containerText(forward, port.target_address) },
       descriptionColumn,
       { name: "Actions", kind: "actions", cell: (port) => actionButton(removePort(forward, port)) },
     ],
