@@ -155,6 +155,8 @@ type ClusterLeader struct {
 type ClusterMemberStatePost struct {
 	Action string `json:"action" yaml:"action"`
 	Mode   string `json:"mode" yaml:"mode"`
+	// KillAfter, if set, kills a container that has not shut down after that many seconds.
+	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 }
 
 // ClusterMemberState is GET /1.0/cluster/members/NAME/state.

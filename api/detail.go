@@ -12,6 +12,7 @@ const (
 	AlreadyStopped    Detail = "already_stopped"    // the instance to stop or restart does not run
 	InstancesFailed   Detail = "instances_failed"   // a bulk request has failed; the message has a line for each instance
 	ExitedDuringMove  Detail = "exited_during_move" // the container has shut down or rebooted by itself
+	NotShutDown       Detail = "not_shut_down"      // planned work has stopped waiting for a container, which keeps running
 	MemberHasData     Detail = "member_has_data"    // the member still owns instances or custom volumes
 	MembersUndefined  Detail = "members_undefined"  // members lack the first step of the creation of a pool or network
 	ForwardNotFound   Detail = "forward_not_found"  // the network exists, but has no such forward

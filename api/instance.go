@@ -116,6 +116,8 @@ type InstancePost struct {
 	Config   ConfigMap            `json:"Config,omitempty" yaml:"config,omitempty"`
 	Devices  map[string]ConfigMap `json:"Devices,omitempty" yaml:"devices,omitempty"`
 	Profiles []string             `json:"Profiles,omitzero" yaml:"profiles,omitempty"`
+	// KillAfter, if set, kills a container that has not shut down after that many seconds.
+	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 }
 
 // InstanceRebuildPost replaces an instance's root file system.
@@ -130,6 +132,10 @@ type InstanceStatePut struct {
 	Timeout  *int `json:"timeout,omitempty" yaml:"timeout,omitempty"`
 	Force    bool `json:"force" yaml:"force"`
 	Stateful bool `json:"stateful" yaml:"stateful"`
+	// ForMove marks a stop as part of a move to another cluster. It then waits and kills as a move does, whatever Timeout says, and
+	// after a failure the instance stays wanted. KillAfter is that of InstancePost, and requires ForMove.
+	ForMove   bool `json:"for_move,omitempty" yaml:"for_move,omitempty"`
+	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 }
 
 // InstancesPut changes the state of all instances of a project.

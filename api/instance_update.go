@@ -9,6 +9,8 @@ type InstanceUpdatePost struct {
 	Discard bool `json:"discard,omitempty" yaml:"discard,omitempty"`
 	// Timeout is the time in which the new version must become healthy, in seconds; 0 means 600.
 	Timeout int `json:"timeout,omitempty" yaml:"timeout,omitempty"`
+	// KillAfter, if set, kills a container that has not shut down after that many seconds.
+	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 }
 
 // InstanceUpdateResult is the metadata of a successful update's operation.

@@ -109,6 +109,8 @@ type ReplicaPost struct {
 	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
 	// SkipReadiness allows a takeover although the replica lacks a volume, or the holder could not start the container.
 	SkipReadiness bool `json:"skip_readiness,omitempty" yaml:"skip_readiness,omitempty"`
+	// KillAfter, if set, lets a switchover kill a container that has not shut down after that many seconds.
+	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 }
 
 // A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.

@@ -64,6 +64,8 @@ type RolloutPost struct {
 	Hold bool `json:"hold,omitempty" yaml:"hold,omitempty"`
 	// AllowOutage accepts the Outages of the plan.
 	AllowOutage bool `json:"allow_outage,omitempty" yaml:"allow_outage,omitempty"`
+	// KillAfter, if set, kills a container that has not shut down after that many seconds.
+	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 	// Ignore has the codes of the doctor's findings that do not close the gate.
 	Ignore []string `json:"ignore,omitempty" yaml:"ignore,omitempty"`
 	// Settle is how long the conditions of a gate must hold, and Timeout how long a step may make no progress. Both are durations

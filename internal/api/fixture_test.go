@@ -371,8 +371,8 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	departures := moves.LoadDepartures(noDepartures{}, env.Log)
 	filters := acls.New(acls.Config{Env: env, Host: &b.filters, Peer: b.peer})
 	runners := instances.NewContainers(instances.Config{
-		ACLs: filters,
-		Env:  env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
+		ACLs: filters, Audit: func(context.Context, api.AuditEntry, bool) {},
+		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
 		LocalVolume: func(row *state.Entity) (storage.Pool, storage.Volume, error) {
 			return storage.Pool{Name: row.Pool}, storage.Volume{ID: row.ID, Project: row.Project, Name: row.Name}, nil

@@ -49,7 +49,7 @@ func (s *Server) runs(ctx context.Context, i *state.Instance) bool {
 func (s *Server) moveRequest(c *call, view *raftstore.View, i *state.Instance, post api.InstancePost) (instances.MoveRequest, error) {
 	req := instances.MoveRequest{
 		Project: post.Project, Name: post.Name, Pool: post.Pool, InstanceOnly: post.InstanceOnly, Config: map[string]string{},
-		Devices: map[string]map[string]string{}, Profiles: post.Profiles, Restart: post.Refresh && !post.Live,
+		Devices: map[string]map[string]string{}, Profiles: post.Profiles, Restart: post.Refresh && !post.Live, KillAfter: post.KillAfter,
 	}
 	project := cmp.Or(post.Project, i.Project)
 	if err := cmp.Or(c.caller.mayUse(project), c.mayTarget(view, project)); err != nil {

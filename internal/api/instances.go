@@ -234,6 +234,9 @@ func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instan
 	if err != nil {
 		return reply{}, err
 	}
+	if put.ForMove {
+		return s.runTransfer(c, stateActions[put.Action], task, i)
+	}
 	return s.runTask(stateActions[put.Action], task, i)
 }
 

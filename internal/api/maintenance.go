@@ -25,6 +25,9 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 		_, err := decode[api.ClusterMemberStatePost](c)
 		return reply{}, err
 	}
+	if err := api.CheckKillAfter(post.KillAfter); err != nil {
+		return reply{}, err
+	}
 	view, m, err := s.findMember(c, s.read)
 	if err != nil {
 		return reply{}, err
@@ -45,14 +48,15 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 	if err != nil || mover != nil {
 		return s.forward(c, mover), err
 	}
-	req := evacuation.Request{Member: m.ID, Mode: post.Mode, By: c.caller.requestor(), Behalf: c.behalf()}
+	req := evacuation.Request{Member: m.ID, Mode: post.Mode, KillAfter: post.KillAfter, By: c.caller.requestor(), Behalf: c.behalf()}
 	moves := post.Action == "evacuate" && evacuation.MovesOut(view.View, m.ID, post.Mode) || post.Action == "restore" && evacuation.MovesBack(view.View, m.ID, post.Mode)
 	moves = moves && m.ID == s.cfg.Store.ID()
-	if moves {
+	stops := post.Action == "evacuate" && slices.ContainsFunc(view.InstancesOn(m.ID), func(i *state.Instance) bool { return i.Running })
+	if moves || stops {
 		c.caller.record.HasSteps()
 	}
 	replicated := evacuation.Affected(view.View, m.ID)
-	mayCancel := moves || len(replicated) > 0
+	mayCancel := moves || stops || len(replicated) > 0
 	return begun(s.cfg.Operations.Run(description, nil, mayCancel, func(ctx context.Context, op *operations.Op) error {
 		req.Progress = func(text string) { op.SetMetadata(map[string]any{evacuation.ProgressKey: text}) }
 		notes, err := work(ctx, req)
@@ -166,15 +170,10 @@ const (
 
 // evacuate takes a member out of service, and waits until its instances have moved or stopped.
 func (s *Server) evacuate(ctx context.Context, req evacuation.Request) (notes []string, err error) {
-	if notes, err = s.cfg.Evacuation.Evacuate(ctx, req); err != nil {
-		return nil, err
+	states := func(ctx context.Context, view *raftstore.View, all []*state.Instance) map[string]api.InstanceState {
+		return s.states(ctx, view, all, false)
 	}
-	limit := instances.EvacuationTimeout(s.cfg.Store.Local().View, req.Member)
-	left := s.awaitInstances(ctx, req.Member, "Stopping", limit, req.Progress, func(_ *state.Instance, now api.StatusCode) bool { return now == api.Stopped })
-	if left != "" {
-		notes = append(notes, "Still running (retrying): "+left)
-	}
-	return notes, nil
+	return s.cfg.Evacuation.EvacuateAndStop(ctx, req, states)
 }
 
 // restore takes a member back into service, and waits until its instances run again or cannot be started.
@@ -185,7 +184,7 @@ func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []s
 	id, progress := req.Member, req.Progress
 	view := s.cfg.Store.Local()
 	delayed := instances.DelayedBeyond(view.View, id, awaitedBootDelay)
-	left := s.awaitInstances(ctx, id, "Starting", returnTime, progress, func(i *state.Instance, now api.StatusCode) bool {
+	left := s.awaitStarts(ctx, id, progress, func(i *state.Instance, now api.StatusCode) bool {
 		return !i.Running || i.Failure != "" || now != api.Stopped || delayed[i.ID]
 	})
 	if left != "" {
@@ -197,9 +196,9 @@ func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []s
 	return notes, nil
 }
 
-// awaitInstances waits until done accepts each instance of a member whose state is known. After limit it returns the others.
-func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit time.Duration, progress func(string), done func(*state.Instance, api.StatusCode) bool) (left string) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+// awaitStarts waits until done accepts each instance of a member whose state is known. After returnTime it returns the others.
+func (s *Server) awaitStarts(ctx context.Context, id string, progress func(string), done func(*state.Instance, api.StatusCode) bool) (left string) {
+	ctx, cancel := context.WithTimeout(ctx, returnTime)
 	defer cancel()
 	for {
 		view := s.cfg.Store.Local()
@@ -217,7 +216,7 @@ func (s *Server) awaitInstances(ctx context.Context, id, doing string, limit tim
 			return ""
 		}
 		if now != left {
-			progress(doing + " " + now)
+			progress("Starting " + now)
 		}
 		left = now
 		wait.Sleep(ctx, maintenancePoll)

@@ -101,7 +101,8 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 			return reply{}, replication.ErrHolderOffline(m.Name)
 		}
 		description = "Promoting replica"
-		if task, err = s.cfg.Instances.PrepareMove(view.View, i, instances.MoveRequest{Member: r.Holder, Restart: true}, c.caller.requestor()); err != nil {
+		req := instances.MoveRequest{Member: r.Holder, Restart: true, Switchover: true, KillAfter: post.KillAfter}
+		if task, err = s.cfg.Instances.PrepareMove(view.View, i, req, c.caller.requestor()); err != nil {
 			return reply{}, err
 		}
 		c.caller.record.HasSteps()

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/workload/instances"
 )
 
 // databaseSwapped wakes the loops that watch the old database.
@@ -17,7 +18,10 @@ func (d *Daemon) databaseSwapped() {
 }
 
 // hostContainers implements catalog.Containers.
-type hostContainers struct{ host *Host }
+type hostContainers struct {
+	host       *Host
+	containers *instances.Containers
+}
 
 func (h hostContainers) Running(include func(id string) bool) ([]string, error) {
 	ids, err := h.host.Runtime.Names()
@@ -31,7 +35,7 @@ func (h hostContainers) Running(include func(id string) bool) ([]string, error) 
 }
 
 func (h hostContainers) Remove(ctx context.Context, id string) error {
-	if err := h.host.Runtime.Kill(ctx, id); err != nil {
+	if err := h.containers.KillUnknown(ctx, id); err != nil {
 		return err
 	}
 	return errors.Join(h.host.NICs.Unplug(ctx, id, ""), h.host.Runtime.Remove(ctx, id))

@@ -13,9 +13,6 @@ import (
 	"incusd/internal/workload/instances/spec"
 )
 
-// joinShutdownSeconds is how long a container may take to shut down when a join restarts it.
-const joinShutdownSeconds = 120
-
 // newImporter constructs the service that brings this server's data into a cluster.
 func (d *Daemon) newImporter() *merge.Importer {
 	return merge.NewImporter(merge.Config{
@@ -27,7 +24,7 @@ func (d *Daemon) newImporter() *merge.Importer {
 		},
 		CheckRestart: d.checkRestart,
 		Restart: func(ctx context.Context, view *state.View, i *state.Instance) error {
-			put := api.InstanceStatePut{Action: "restart", Timeout: new(joinShutdownSeconds)}
+			put := api.InstanceStatePut{Action: "restart"}
 			restart, err := d.instances.PrepareSetState(view, i, put, nil)
 			if err != nil {
 				return err

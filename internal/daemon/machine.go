@@ -63,11 +63,12 @@ func (d *Daemon) openMachine() {
 		LANObstacle: d.lanCheck.Obstacle,
 	})
 	departures := moves.LoadDepartures(d.local, d.log)
+	d.audit.Recover(d.local)
 	containers := instances.NewContainers(instances.Config{
 		Env: d.env, Runtime: d.host.Runtime, Volumes: d.host.Volumes, Images: d.images, NICs: d.host.NICs, Peer: d.peers.To,
 		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
 		Records: d.local, Leases: d.failover, Proxies: d.host.Proxies, GuestDir: d.host.GuestDir, Architecture: hardware.Architecture(),
-		Refills: d.refills, Entities: d.entities, LocalVolume: d.entities.LocalVolume, ACLs: d.acls, Publish: d.publishEverywhere,
+		Refills: d.refills, Entities: d.entities, LocalVolume: d.entities.LocalVolume, ACLs: d.acls, Publish: d.publishEverywhere, Audit: d.audit.Record,
 	})
 	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{
@@ -83,7 +84,7 @@ func (d *Daemon) openMachine() {
 	d.applier = entities.NewApplier(d.env, d.machine, d.local.ReplicaIDs)
 	d.builder = entities.NewBuilder(d.applier)
 	d.catalog = catalog.New(catalog.Config{
-		Env: d.env, Storage: d.host.Pools, Containers: hostContainers{d.host}, Pool: pool, Architecture: hardware.Architecture(),
+		Env: d.env, Storage: d.host.Pools, Containers: hostContainers{d.host, containers}, Pool: pool, Architecture: hardware.Architecture(),
 		LocalVolume: d.entities.LocalVolume,
 	})
 	d.exports = exports.New(exports.Config{

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -16,7 +17,7 @@ const pollTimeout = 30 * time.Second
 func AwaitOperation(ctx context.Context, to Transports, m *state.Member, op api.Operation, progress func(string)) error {
 	poll := Get[api.Operation]("/1.0/operations/" + op.ID + "/wait?timeout=1")
 	for !op.StatusCode.IsFinal() {
-		if text, _ := op.Metadata["fs_progress"].(string); text != "" && progress != nil {
+		if text, _ := cmp.Or(op.Metadata[api.OperationStopProgress], op.Metadata["fs_progress"]).(string); text != "" && progress != nil {
 			progress(text)
 		}
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)

@@ -110,6 +110,7 @@ const (
 // Features of command version 6. It is unreleased, so new features belong here.
 const (
 	FeatureCopiedVolumes Feature = 6 // a copy of an instance gets its own custom volumes, which an older member would share
+	FeatureKills         Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
 	FeatureTokenLifetime Feature = 6 // the lifetime of a token cannot be given in months
 )
 

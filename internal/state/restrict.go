@@ -148,7 +148,11 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 		if why != "" {
 			err = forbidden("Invalid value %q for config %q on %s %q of project %q: %s", value, key, kind, profile.Name, p.Name, why)
 		}
-		out = append(out, p.forbids(rule, strings.Join([]string{"key", profile.Name, key, value}, "\x01"), err))
+		b := p.forbids(rule, strings.Join([]string{"key", profile.Name, key, value}, "\x01"), err)
+		if seconds, err := strconv.Atoi(value); key == ShutdownTimeoutKey && err == nil && seconds >= 0 && seconds <= maxTenantShutdown {
+			b.until = FeatureKills
+		}
+		out = append(out, b)
 	}
 	for _, name := range slices.Sorted(maps.Keys(profile.Devices)) {
 		device := profile.Devices[name]
@@ -190,9 +194,15 @@ func exposedResource(device map[string]string) string {
 	return out
 }
 
+// ShutdownTimeoutKey has the seconds after which a shutdown kills a container.
+const ShutdownTimeoutKey = "boot.host_shutdown_timeout"
+
+// maxTenantShutdown is the largest value of that key that is not low-level. Planned work waits that long without the key.
+const maxTenantShutdown = 600
+
 // lowLevel holds the container keys that weaken isolation. An entry with a trailing dot is a prefix.
 var lowLevel = []string{
-	"boot.host_shutdown_timeout", "limits.memory.swap", "linux.kernel_modules", "raw.apparmor", "raw.idmap", "raw.lxc", "raw.seccomp",
+	ShutdownTimeoutKey, "limits.memory.swap", "linux.kernel_modules", "raw.apparmor", "raw.idmap", "raw.lxc", "raw.seccomp",
 	"security.bpffs.", "security.guestapi.images", "security.idmap.base", "security.idmap.size", "security.selinux.", "security.syscalls.",
 }
 

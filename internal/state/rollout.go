@@ -68,6 +68,7 @@ type RolloutOrder struct {
 	Ignore      []string      `json:"ignore,omitempty"`
 	Settle      time.Duration `json:"settle"`
 	Timeout     time.Duration `json:"timeout"`
+	KillAfter   *int          `json:"kill_after,omitempty"`
 	// Packages have one version, and different architectures.
 	Packages []api.RolloutPackage `json:"packages,omitempty"`
 	// Source is the ID of the member that has received the packages. Backup is a path on its host.
@@ -99,6 +100,8 @@ type RolloutTurn struct {
 	// Note says why the turn ends without a reboot or an installation.
 	Note  string            `json:"note,omitempty"`
 	Hooks []api.RolloutHook `json:"hooks,omitempty"`
+	// Killed names the containers that the turn has killed.
+	Killed string `json:"killed,omitempty"`
 }
 
 // An Expectation is the state in which the gate requires a container to be again.
@@ -198,6 +201,8 @@ type RolloutStart struct {
 	Refusal string `json:"refusal,omitempty"`
 	Hint    string `json:"hint,omitempty"`
 }
+
+func (b *RolloutStart) requires() Feature { return requiredIf(b.KillAfter != nil, FeatureKills) }
 
 func applyRolloutStart(tx *transaction, b *RolloutStart) (any, error) {
 	if err := checkKey("rollout ID", b.ID); err != nil {

@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -39,7 +40,11 @@ type RolloutReport struct {
 	BootID string `json:"boot_id,omitempty"`
 	// Hook, if set, replaces the turn's result of that hook.
 	Hook *api.RolloutHook `json:"hook,omitempty"`
+	// Killed is added to RolloutTurn.Killed.
+	Killed string `json:"killed,omitempty"`
 }
+
+func (b *RolloutReport) requires() Feature { return requiredIf(b.Killed != "", FeatureKills) }
 
 func applyRolloutReport(tx *transaction, b *RolloutReport) (any, error) {
 	r, ok := rolloutOf(tx.Txn)
@@ -102,6 +107,9 @@ func applyRolloutReport(tx *transaction, b *RolloutReport) (any, error) {
 func (t *RolloutTurn) record(b *RolloutReport) {
 	if t.BootID == "" {
 		t.BootID = truncate(b.BootID, maxKeyText)
+	}
+	if b.Killed != "" {
+		t.Killed = TruncateReason(strings.TrimPrefix(t.Killed+"; "+b.Killed, "; "))
 	}
 	if b.Hook != nil {
 		hook := *b.Hook

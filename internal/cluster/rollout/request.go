@@ -28,12 +28,17 @@ func (s *Service) parseOrder(post api.RolloutPost) (order state.RolloutOrder, er
 		return order, api.Errorf(api.BadRequest, "Unknown action %q", post.Action).WithHint("use reboot or upgrade")
 	case isUpgrade && (len(post.Members) > 0 || post.IfNeeded):
 		return order, api.Errorf(api.BadRequest, "An upgrade covers all members").WithHint("omit members and if_needed")
+	case isUpgrade && post.KillAfter != nil:
+		return order, api.Errorf(api.BadRequest, "An upgrade stops no container").WithHint("omit kill_after")
 	case isUpgrade && len(post.Packages) == 0:
 		return order, api.Errorf(api.BadRequest, "An upgrade needs a package").WithHint("upload one for each architecture")
 	case !isUpgrade && (len(post.Packages) > 0 || post.Hold):
 		return order, api.Errorf(api.BadRequest, "A reboot installs no package").WithHint("omit packages and hold")
 	}
-	order = state.RolloutOrder{ID: uuid.NewString(), Action: post.Action, Hold: post.Hold, AllowOutage: post.AllowOutage}
+	order = state.RolloutOrder{ID: uuid.NewString(), Action: post.Action, Hold: post.Hold, AllowOutage: post.AllowOutage, KillAfter: post.KillAfter}
+	if err := api.CheckKillAfter(post.KillAfter); err != nil {
+		return order, err
+	}
 	if order.Settle, err = parseDuration("settle time", post.Settle, defaultSettle, 0); err != nil {
 		return order, err
 	}

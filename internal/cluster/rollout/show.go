@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -58,6 +59,9 @@ func showTurn(view *state.View, r *state.Rollout, turn state.RolloutTurn) api.Ro
 	}
 	if m, ok := view.Member(turn.Member); ok && turn.Outcome != "" && turn.Evacuated && m.Maintenance == state.MaintenanceEvacuated {
 		shown.Note += fmt.Sprintf("; it stays evacuated until incus cluster restore %s", m.Name)
+	}
+	if turn.Killed != "" {
+		shown.Note = strings.TrimPrefix(shown.Note+"; "+turn.Killed, "; ")
 	}
 	return shown
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -78,7 +79,7 @@ func (s *Service) evacuate(ctx context.Context, view *state.View, self *state.Me
 	}
 	err := s.maintain(ctx, r, "Evacuating cluster member", func(ctx context.Context, req evacuation.Request) error {
 		replicated := evacuation.Affected(view, self.ID)
-		if _, err := s.cfg.Evacuation.Evacuate(ctx, req); err != nil {
+		if _, err := s.cfg.Evacuation.EvacuateAndStop(ctx, req, s.cfg.Evacuation.LocalStates); err != nil {
 			return err
 		}
 		s.cfg.Evacuation.AwaitProtection(ctx, req, replicated)
@@ -136,7 +137,11 @@ func failure(what string, err error) (report, error) {
 	if slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) }) {
 		return report{}, err
 	}
-	return failed(fmt.Sprintf("%s: %v", what, err), api.AsError(err).NextStep()), nil
+	hint := api.AsError(err).NextStep()
+	if errors.Is(err, api.NotShutDown) {
+		hint = "let the container finish; or permit a kill, with " + state.ShutdownTimeoutKey + " or in a new rollout with --kill-after"
+	}
+	return failed(fmt.Sprintf("%s: %v", what, err), hint), nil
 }
 
 // currentStep returns the latest row if its step is still that of r, though perhaps in a later attempt.
@@ -152,7 +157,7 @@ func (s *Service) maintain(
 ) error {
 	var latest atomic.Pointer[string]
 	op, err := s.cfg.Operations.Run(title, nil, true, func(ctx context.Context, op *operations.Op) error {
-		return work(ctx, evacuation.Request{Member: s.cfg.Store.ID(), Progress: func(text string) {
+		return work(ctx, evacuation.Request{Member: s.cfg.Store.ID(), KillAfter: r.KillAfter, Progress: func(text string) {
 			latest.Store(&text)
 			op.Report(evacuation.ProgressKey, text)
 		}})
@@ -165,16 +170,34 @@ func (s *Service) maintain(
 	for {
 		select {
 		case <-op.Done():
+			s.recordKills(ctx, r, op)
 			return op.Wait(ctx)
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ticker.C:
 		}
 		now, isCurrent := s.currentStep(r)
+		if waiting := notices(op, api.OperationStopProgress); waiting != "" { // that wait has its own timeout
+			latest.Store(&waiting)
+		}
 		if r.Step == api.RolloutStepEvacuate && (!isCurrent || now.Ending) {
 			_ = op.Cancel() // it fails if the operation has been canceled before
 		} else if text := latest.Swap(nil); text != nil && isCurrent {
 			_ = s.submit(ctx, now, report{Outcome: state.StepProgresses, Text: *text}) // the next report replaces it
 		}
+	}
+}
+
+// notices returns the lines that an operation has under a key, as one line.
+func notices(op *operations.Op, key string) string {
+	text, _ := op.API().Metadata[key].(string)
+	return strings.ReplaceAll(text, "\n", "; ")
+}
+
+// recordKills adds the kills of a step's operation to the turn.
+func (s *Service) recordKills(ctx context.Context, r *state.Rollout, op *operations.Op) {
+	killed := notices(op, api.OperationKilled)
+	if now, isCurrent := s.currentStep(r); killed != "" && isCurrent && s.cfg.Store.Local().Has(state.FeatureKills) {
+		_ = s.submit(ctx, now, report{Outcome: state.StepProgresses, Killed: killed}) // the audit log has them in any case
 	}
 }

@@ -102,8 +102,8 @@ func TestSkippingARestorationEndsItsMoves(t *testing.T) {
 			c.launch(fmt.Sprint("c", n), "m2")
 		}
 		c.mustMaintain(c.m1, "evacuate", "m2", "")
-		ignoreShutdowns(c.m1)
-		ignoreShutdowns(c.m3)
+		fixture.SlowShutdowns(c.m1, 30*time.Second)
+		fixture.SlowShutdowns(c.m3, 30*time.Second)
 		done := make(chan error)
 		go func() { _, err := c.maintain(c.m1, "restore", "m2", ""); done <- err }()
 		c.Advance(5 * time.Second) // the first four are halting

@@ -45,7 +45,7 @@ var workingInstanceKeys = keys.Table{
 	keys.New("boot.host_shutdown_action", keys.OneOf("stop", "force-stop", "stateful-stop"), "stop",
 		"How to stop the container when the host shuts down").WithGap(noStatefulStop),
 	keys.New("boot.host_shutdown_timeout", keys.Integer, "30",
-		"Seconds to wait for a clean stop at host shutdown or evacuation, before killing the container"),
+		"Seconds after which a host shutdown kills the container; if it is set, so do evacuations, moves and updates"),
 	keys.New("boot.stop.priority", keys.Integer, "0", "Stop order at host shutdown, highest first"),
 	keys.New("cloud-init.network-config", yamlDocument, "", "Network configuration for cloud-init"),
 	keys.New("cloud-init.user-data", cloudConfig, "", "User data for cloud-init; must be valid YAML if it starts with `#cloud-config`"),

@@ -47,7 +47,7 @@ func TestNoControlGroupsAreLeft(t *testing.T) {
 	}
 	left("an end without a daemon")
 	start(t, r, s)
-	must(t, r.Stop(soon(t), s.Name))
+	must(t, stop(soon(t), r, s.Name))
 	left("a stop")
 	start(t, r, s)
 	must(t, r.Kill(soon(t), s.Name))

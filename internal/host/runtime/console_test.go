@@ -127,7 +127,7 @@ func TestConsoleThatNobodyReadsHoldsNothingUp(t *testing.T) {
 		t.Errorf("the cleared log has %d bytes", len(b))
 	}
 	status(t, r, s, api.Running)
-	must(t, r.Stop(soon(t), s.Name))
+	must(t, stop(soon(t), r, s.Name))
 }
 
 func TestConsoleThatDoesNotListenIsLeft(t *testing.T) {

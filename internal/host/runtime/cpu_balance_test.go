@@ -117,7 +117,7 @@ func TestContainersShareTheHostAnewWhenOneComesOrGoes(t *testing.T) {
 	b.Limits.CPUs = "0"
 	must(t, r.Change(soon(t), b, all, nil, nil))
 	has(a, "1")
-	must(t, r.Stop(soon(t), b.Name))
+	must(t, stop(soon(t), r, b.Name))
 	has(a, "0")
 
 	// A container may exit before anything waits for it or kills it.

@@ -30,10 +30,12 @@ const (
 	stoppingFile = "stopping"
 )
 
-// A shutdown is the state of one Runtime.Stop.
+// A shutdown is the state of one Runtime.Shutdown.
 type shutdown struct {
 	runtime *Runtime
 	name    string
+	// mayKill permits the kill of an application that ignores its signal, and killed says that it has happened.
+	mayKill, killed bool
 	// signaled is when an application got its signal. It gets only one, because many take a second as a request to exit at once.
 	signaled time.Time
 	// hadHandler says that the application had a handler at that time, or at an earlier stop.
@@ -88,9 +90,12 @@ func (s *shutdown) stopProgram(ctx context.Context, init, program *process, sign
 	case isFirst:
 		s.signaled = time.Now()
 		return program.Signal(signal)
+	case !s.mayKill:
+		return nil
 	}
-	s.runtime.log.Warn("application ignores its stop signal; killing it", "container", s.name, "signal", signalName(signal))
-	return s.terminate(ctx, init, program, signal, unix.SIGKILL)
+	err := s.terminate(ctx, init, program, signal, unix.SIGKILL)
+	s.killed = s.terminated
+	return err
 }
 
 // signalHandler signals a program that has a handler. From then on, only the program decides when it has finished.
@@ -257,8 +262,8 @@ func (r *Runtime) finishTermination(ctx context.Context, name string, init *proc
 	}
 }
 
-// DescribeStop names the process for which Stop waits, and its signal. The result is empty if the container does not run.
-func (r *Runtime) DescribeStop(name string) string {
+// DescribeStop names the process for which Shutdown waits, and its signal. The result is empty if the container does not run.
+func (r *Runtime) DescribeStop(name string, mayKill bool) string {
 	program, _ := r.init(name)
 	if program == nil {
 		return ""
@@ -270,7 +275,7 @@ func (r *Runtime) DescribeStop(name string) string {
 	}
 	now, _ := r.readRunning(name)
 	command, signal := strings.TrimSpace(string(program.read("comm"))), now.Spec.haltSignal(program)
-	if now.Spec.Application.isTerminable() && len(r.stopping(name)) == 0 && program.disposition(signal) == ignored {
+	if mayKill && now.Spec.Application.isTerminable() && len(r.stopping(name)) == 0 && program.disposition(signal) == ignored {
 		return fmt.Sprintf("%q ignores %s (a stop kills it after %.0f s)", command, signalName(signal), stopGrace.Seconds())
 	}
 	return fmt.Sprintf("%q has not exited after %s", command, signalName(signal))

@@ -27,10 +27,10 @@ func TestWaitSaysHowAContainerEnded(t *testing.T) {
 		end  func(*testing.T, *Runtime, Spec)
 		want End
 	}{
-		"halted": {func(t *testing.T, r *Runtime, s Spec) { must(t, r.Stop(soon(t), s.Name)) }, End{}},
+		"halted": {func(t *testing.T, r *Runtime, s Spec) { must(t, stop(soon(t), r, s.Name)) }, End{}},
 		"halted while frozen": {func(t *testing.T, r *Runtime, s Spec) {
 			must(t, r.Freeze(soon(t), s.Name))
-			must(t, r.Stop(soon(t), s.Name))
+			must(t, stop(soon(t), r, s.Name))
 		}, End{}},
 		"rebooted": {func(t *testing.T, r *Runtime, s Spec) {
 			p, err := r.Exec(soon(t), s.Name, Command{Args: []string{"reboot"}})
@@ -73,7 +73,7 @@ func TestStopGivesUpWithItsContext(t *testing.T) {
 	start(t, r, s)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := r.Stop(ctx, s.Name); !errors.Is(err, context.DeadlineExceeded) {
+	if err := stop(ctx, r, s.Name); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Stop says %v", err)
 	}
 	status(t, r, s, api.Running)
@@ -93,11 +93,11 @@ func TestStopWaitsUntilLXCHasCleanedUp(t *testing.T) {
 	must(t, init.Wait(soon(t)))
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := r.Stop(ctx, s.Name); !errors.Is(err, context.DeadlineExceeded) {
+	if err := stop(ctx, r, s.Name); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Stop says %v", err)
 	}
 	must(t, m.Signal(unix.SIGCONT))
-	must(t, r.Stop(soon(t), s.Name))
+	must(t, stop(soon(t), r, s.Name))
 	status(t, r, s, api.Stopped)
 }
 
@@ -389,4 +389,9 @@ func TestContainerHasItsInterfaces(t *testing.T) {
 	if diff := cmp.Diff(api.InstanceState{Status: "Stopped", StatusCode: api.Stopped}, u); diff != "" || err != nil {
 		t.Errorf("the usage of a stopped container: %v %s", err, diff)
 	}
+}
+
+func stop(ctx context.Context, r *Runtime, name string) error {
+	_, err := r.Shutdown(ctx, name, true)
+	return err
 }

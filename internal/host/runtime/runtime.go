@@ -508,22 +508,28 @@ func (r *Runtime) waitAndCleanUp(ctx context.Context, name string, monitor, init
 	return nil
 }
 
-// Stop signals the container's init to halt, and waits for the container to exit. A frozen one is thawed. Init may not
-// handle the signal yet, so it is repeated every second until ctx ends. Stop succeeds if the container is not running.
+// Shutdown signals the container's init to halt, and waits for the container to exit. A frozen one is thawed. Init may not
+// handle the signal yet, so it is repeated every second until ctx ends. It succeeds if the container is not running.
 //
-// An Application gets its signal only once; see shutdown.
-func (r *Runtime) Stop(ctx context.Context, name string) error {
-	stop := shutdown{runtime: r, name: name}
+// An Application gets its signal only once; see shutdown. With mayKill, one that ignores the signal is killed after stopGrace.
+func (r *Runtime) Shutdown(ctx context.Context, name string, mayKill bool) (killed bool, err error) {
+	stop := shutdown{runtime: r, name: name, mayKill: mayKill}
+	err = stop.run(ctx)
+	return stop.killed, err
+}
+
+func (s *shutdown) run(ctx context.Context) error {
+	r, name := s.runtime, s.name
 	for {
 		init, err := r.init(name)
 		if err == nil && init != nil { // else LXC may still clean up behind it
-			err = errors.Join(thaw(init), stop.step(ctx, init))
+			err = errors.Join(thaw(init), s.step(ctx, init))
 			init.Close()
 		}
 		if err != nil {
 			return fmt.Errorf("signal the container to shut down: %w", err)
 		}
-		if stop.terminated { // which may have taken all the time that ctx had
+		if s.terminated { // which may have taken all the time that ctx had
 			return r.awaitTermination(ctx, name)
 		}
 		pause, cancel := context.WithTimeout(ctx, haltInterval)

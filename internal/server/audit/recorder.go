@@ -31,6 +31,7 @@ const (
 type Recorder struct {
 	env  controller.Env
 	wake controller.Signal
+	disk Disk // set by Recover
 
 	mu      sync.Mutex
 	open    map[string]*Request // by ID
@@ -42,6 +43,8 @@ type Recorder struct {
 type waiting struct {
 	entry   api.AuditEntry
 	written chan struct{}
+	// stored says that the entry is on disk too.
+	stored bool
 }
 
 // New returns a recorder, which writes to the store while Run runs.
@@ -68,23 +71,24 @@ func (r *Recorder) write(e api.AuditEntry) {
 		return
 	}
 	e.Time = r.env.Now().UTC()
-	if !r.enqueue(e) {
+	if r.enqueue(e, false) == nil {
 		r.giveUp(e)
 	} else if !isThere {
 		r.Flush()
 	}
 }
 
-// enqueue reports whether there was room. Restricted clients leave half of it to the others.
-func (r *Recorder) enqueue(e api.AuditEntry) bool {
+// enqueue returns nil if there is no room. Restricted clients leave half of it to the others.
+func (r *Recorder) enqueue(e api.AuditEntry, stored bool) (written <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.waiting) >= maxWaiting || e.Restricted && len(r.waiting) >= maxWaiting/2 {
-		return false
+		return nil
 	}
-	r.waiting = append(r.waiting, waiting{e, make(chan struct{})})
+	w := waiting{e, make(chan struct{}), stored}
+	r.waiting = append(r.waiting, w)
 	r.wake.Notify()
-	return true
+	return w.written
 }
 
 func (r *Recorder) giveUp(e api.AuditEntry) {
@@ -117,22 +121,26 @@ func (r *Recorder) Run(ctx context.Context) {
 		if len(batch) == 0 {
 			return nil
 		}
-		if !r.propose(ctx, batch) {
+		if r.propose(ctx, collect.Map(batch, func(w waiting) api.AuditEntry { return w.entry })) {
+			r.forget(batch)
+		} else {
 			pass.Pause(retryPause)
 		}
 		pass.RepeatIn(0)
 		return nil
 	})
-	for _, e := range r.oldest(maxWaiting) {
-		r.giveUp(e)
+	for _, w := range r.oldest(maxWaiting) {
+		if !w.stored {
+			r.giveUp(w.entry)
+		}
 	}
 }
 
 // oldest returns up to n of the entries that wait.
-func (r *Recorder) oldest(n int) []api.AuditEntry {
+func (r *Recorder) oldest(n int) []waiting {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return collect.Map(r.waiting[:min(n, len(r.waiting))], func(w waiting) api.AuditEntry { return w.entry })
+	return slices.Clone(r.waiting[:min(n, len(r.waiting))])
 }
 
 // propose writes the oldest entries, and reports whether that has worked. The command needs no request ID, since it is

@@ -81,7 +81,9 @@ type Op struct {
 	updated  time.Time
 	status   api.StatusCode
 	metadata map[string]any
-	err      error
+	// notices has the lines of Notify, by key.
+	notices map[string][]string
+	err     error
 	// requestor is empty unless SetRequestor was called.
 	requestor string
 	// outcome is set when the work is over. atEnd is called then, before clients learn of it.
@@ -114,7 +116,7 @@ func (r *Registry) RunToken(project, description string, resources map[string][]
 }
 
 func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*Op, error) {
-	ctx, cancel := context.WithCancel(r.ctx)
+	ctx, cancel := context.WithCancel(context.WithValue(r.ctx, contextKey{}, op))
 	now := r.clock().UTC()
 	op.registry = r
 	op.id = uuid.NewString()
@@ -412,6 +414,7 @@ func (o *Op) snapshot() api.Operation {
 	resources := collect.MapValues(o.resources, slices.Clone[[]string])
 	metadata := make(map[string]any, len(o.metadata))
 	maps.Copy(metadata, o.metadata)
+	o.addNotices(metadata)
 	var text string
 	if o.err != nil {
 		text = o.err.Error()

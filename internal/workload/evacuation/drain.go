@@ -27,6 +27,9 @@ const (
 	passInterval = time.Second
 )
 
+var errSuperseded error = api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").
+	WithHint("see incus cluster list")
+
 // An attempt has the failed moves of an instance.
 type attempt struct {
 	// err is the last error. busy says that another operation on the instance has caused it, which is not a failure.
@@ -34,6 +37,12 @@ type attempt struct {
 	busy bool
 	// targets has the member ID of each failure, or "" if the guest has caused it.
 	targets []string
+}
+
+// isFinal reports whether the instance gets no further move. Another target would not help a container that does not shut down. a
+// may be nil.
+func (a *attempt) isFinal() bool {
+	return a != nil && (len(a.targets) >= maxFailures || errors.Is(a.err, api.NotShutDown))
 }
 
 // A drain moves instances, off this member or back to it, until none can move any more.
@@ -143,7 +152,7 @@ func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, d
 		switch i, ok := now.view.Instance(listed.ID); {
 		case !ok || i.MemberID != listed.MemberID || i.Phase == state.InstanceDeleting:
 			done = false
-		case now.tried == nil || len(now.tried.targets) < maxFailures:
+		case !now.tried.isFinal():
 			st := d.plan(ctx, now, i)
 			if st.action == api.EvacuationMigrate && !(now.overdue && now.tried != nil && now.tried.busy) {
 				done = false
@@ -168,7 +177,7 @@ func (d *drain) pass(ctx context.Context, all []*state.Instance) (left []step, d
 func (d *drain) member(view *state.View) (*state.Member, error) {
 	m, ok := view.Member(d.req.Member)
 	if !ok || m.Maintenance != d.begunIn || !state.MovesInstances(m.MaintenanceMode) {
-		return m, api.Errorf(api.Conflict, "A later request has changed the maintenance of the cluster member").WithHint("see incus cluster list")
+		return m, errSuperseded
 	}
 	return m, nil
 }
@@ -213,6 +222,7 @@ func (d *drain) failure(view *state.View, steps []step) error {
 			reasons[describe(st.instance)] = st.reason
 		}
 	}
+	var slow error
 	for id, a := range d.tried {
 		i, ok := view.Instance(id)
 		if !ok || i.Phase == state.InstanceDeleting {
@@ -221,6 +231,9 @@ func (d *drain) failure(view *state.View, steps []step) error {
 		here := i.MemberID == d.req.Member
 		if arrived := here == (d.during == state.MaintenanceRestoring); !arrived || i.Operation().Kind != "" {
 			reasons[describe(i)] = a.err.Error()
+			if errors.Is(a.err, api.NotShutDown) {
+				slow = a.err
+			}
 		}
 	}
 	if len(reasons) == 0 {
@@ -229,10 +242,14 @@ func (d *drain) failure(view *state.View, steps []step) error {
 	names := slices.Sorted(maps.Keys(reasons))
 	lines := collect.Map(names, func(name string) string { return name + ": " + reasons[name] })
 	list, name := strings.Join(truncate(lines), "\n - "), view.MemberName(d.req.Member)
+	err := api.Errorf(api.Unavailable, "Failed to evacuate instances:\n - %s", list).
+		WithHint("fix the cause and repeat, or stop the remaining instances: incus cluster evacuate %s --action stop", name)
 	if d.during == state.MaintenanceRestoring {
-		return api.Errorf(api.Unavailable, "Failed to restore instances:\n - %s", list).
+		err = api.Errorf(api.Unavailable, "Failed to restore instances:\n - %s", list).
 			WithHint("the member is in service; fix the cause and repeat: incus cluster restore %s", name)
 	}
-	return api.Errorf(api.Unavailable, "Failed to evacuate instances:\n - %s", list).
-		WithHint("fix the cause and repeat, or stop the remaining instances: incus cluster evacuate %s --action stop", name)
+	if slow != nil {
+		return err.WithDetail(api.NotShutDown).WithHint("%s", api.AsError(slow).Hint)
+	}
+	return err
 }

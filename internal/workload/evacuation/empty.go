@@ -3,6 +3,7 @@ package evacuation
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,6 +45,9 @@ func (s *Service) Empty(ctx context.Context, req Request) (notes []string, err e
 	req.Mode = state.ModeMigrate
 	if _, err := s.Evacuate(ctx, req); ctx.Err() != nil {
 		return nil, ctx.Err()
+	} else if errors.Is(err, api.NotShutDown) {
+		return nil, api.AsError(err).WithHint("nothing was deleted; repeat the command when it has finished, "+
+			"or first permit a kill: incus cluster evacuate %s --kill-after SECONDS", name)
 	} else if err != nil {
 		return nil, api.AsError(err).WithHint("nothing was deleted; fix the cause and repeat the command, "+
 			"or move the other instances back: incus cluster restore %s", name)

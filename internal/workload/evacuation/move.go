@@ -30,6 +30,7 @@ func (d *drain) move(ctx context.Context, i *state.Instance, target *state.Membe
 		return d.pull(ctx, view, i, target, progress)
 	}
 	req := departure(view, i, target)
+	req.KillAfter = d.req.KillAfter
 	req.OnStop = func() { d.req.Progress("Stopping " + describe(i)) }
 	task, err := d.cfg.Instances.PrepareMove(view, i, req, d.req.By)
 	if err != nil {
@@ -69,7 +70,7 @@ func (d *drain) pull(ctx context.Context, view *state.View, i *state.Instance, s
 	}
 	path := "/1.0/instances/" + url.PathEscape(i.Name) + "?" + url.Values{"project": {i.Project}, "target": {self.Name}}.Encode()
 	var op api.Operation
-	err := call(ctx, "POST", path, api.InstancePost{Migration: true, Refresh: true}, &op)
+	err := call(ctx, "POST", path, api.InstancePost{Migration: true, Refresh: true, KillAfter: d.req.KillAfter}, &op)
 	if err == nil {
 		err = peer.AwaitOperation(ctx, d.cfg.Peer, owner, op, progress)
 	}

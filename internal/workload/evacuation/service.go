@@ -65,6 +65,8 @@ type Request struct {
 	Member string
 	// Mode is that of api.ClusterMemberStatePost.
 	Mode string
+	// KillAfter is that of api.ClusterMemberStatePost.
+	KillAfter *int
 	// By is nil for the daemon's own requests. Behalf has the headers that name the requestor to another member.
 	By     *api.EventRequestor
 	Behalf http.Header
@@ -128,6 +130,7 @@ func (s *Service) Restore(ctx context.Context, req Request) error {
 	if req.Member != s.cfg.Store.ID() || !MovesBack(view.View, req.Member, req.Mode) {
 		return s.cfg.Members.Restore(ctx, req.Member, req.By)
 	}
+	defer s.reportKills(ctx, view.LastAudit(), evacuatedFrom(view.View, req.Member))
 	d := &drain{Service: s, req: req, during: state.MaintenanceRestoring, list: evacuatedFrom}
 	d.plan = func(_ context.Context, now situation, i *state.Instance) step {
 		return planReturn(now.view, i, now.member)

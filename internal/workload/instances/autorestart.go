@@ -69,11 +69,12 @@ func (r *runner) restartUnhealthy(ctx context.Context, view *state.View, i *stat
 		return nil
 	}
 	// The run is kept: if the start is not reached, the reconciler sees its exit as a reboot.
-	if err := r.halt(ctx, r.op, r.id, config, ""); err != nil || r.op.forced.Err() != nil { // a forced stop records the result next
+	err := r.set.halt(ctx, r.op, i, config, stopOrder{cause: causeUnhealthy})
+	if err != nil || r.op.forced.Err() != nil { // a forced stop records the result next
 		return err
 	}
 	r.unplug(ctx)
-	view, i, err := r.load(ctx, nil) // the shutdown may have taken long
+	view, i, err = r.load(ctx, nil) // the shutdown may have taken long
 	if err != nil {
 		return err
 	}

@@ -36,8 +36,8 @@ type Records interface {
 type Runtime interface {
 	Check() error
 	Start(ctx context.Context, s runtime.Spec) error
-	Stop(ctx context.Context, name string) error
-	DescribeStop(name string) string
+	Shutdown(ctx context.Context, name string, mayKill bool) (killed bool, err error)
+	DescribeStop(name string, mayKill bool) string
 	Signal(name string, signal syscall.Signal) error
 	Kill(ctx context.Context, name string) error
 	Change(ctx context.Context, s runtime.Spec, must func(device string) bool, missing runtime.Missing, plugs runtime.Plugs) error
@@ -152,6 +152,8 @@ type Config struct {
 	LocalVolume func(row *state.Entity) (storage.Pool, storage.Volume, error)
 	// AttachAudit gives a command the audit entry of its requestor's request.
 	AttachAudit func(*state.Command)
+	// Audit is audit.Recorder.Record.
+	Audit func(ctx context.Context, e api.AuditEntry, await bool)
 	// Publish publishes an event that is not in the replicated log.
 	Publish func(state.Event)
 	// GuestDir has the socket of the guest API.

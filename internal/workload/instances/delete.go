@@ -53,7 +53,7 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 	}
 	if r.run != nil && !r.run.autostarted.IsZero() {
 		r.run.stopRequested = true
-		err = r.kill(ctx, r.id)
+		err = r.set.kill(ctx, r.id, stopOrder{cause: causeRemoval, by: by}, "")
 	} else {
 		err = r.checkStopped(r.id, errRunning(i))
 	}
@@ -177,7 +177,7 @@ func (r *runner) endRound(ctx context.Context) error {
 // removeContainer kills a container and removes its NICs, runtime configuration and logs. It touches no volume.
 func (r *runner) removeContainer(ctx context.Context) error {
 	r.endRun()
-	if err := r.kill(ctx, r.id); err != nil {
+	if err := r.set.kill(ctx, r.id, stopOrder{cause: causeRemoval}, ""); err != nil {
 		return err
 	}
 	if err := errors.Join(r.removeDevices(ctx), r.cfg.Runtime.Remove(ctx, r.id)); err != nil {

@@ -3,9 +3,12 @@ package instances
 import (
 	"cmp"
 	"context"
+	"errors"
+	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/state"
 )
 
@@ -22,38 +25,75 @@ func checkNotEvacuated(view *state.View, i *state.Instance) error {
 	return nil
 }
 
-// stopForEvacuation stops a container and keeps its desired state, so that it starts again when its member is restored.
-func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *state.Instance) error {
+// evacuationOrder returns the order by which the evacuation of its member stops a container, and the container's configuration.
+func evacuationOrder(view *state.View, i *state.Instance) (stopOrder, map[string]string) {
 	config, _ := view.Expand(i)
-	action := config["cluster.evacuate"]
+	order := stopOrder{cause: causeEvacuation, action: config["cluster.evacuate"]}
 	if m, ok := view.Member(i.MemberID); ok && m.MaintenanceMode != state.ModeAuto {
-		action = cmp.Or(m.MaintenanceMode, action)
+		order.action = cmp.Or(m.MaintenanceMode, order.action)
 	}
-	r.endRun()
-	r.stoppedByDaemon = true
-	return r.halt(ctx, r.op, r.id, config, action)
+	return order, config
+}
+
+// stopForEvacuation stops a container and keeps its desired state, so that it starts again when its member is restored. It stops
+// waiting at that restoration.
+func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *state.Instance) error {
+	evacuated, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		r.cfg.Await(evacuated, controller.Members, func(view *state.View) bool { return !isEvacuated(view, i) })
+		cancel()
+	})
+	order, config := evacuationOrder(view, i)
+	switch err := r.set.halt(evacuated, r.op, i, config, order); {
+	case err == nil:
+		r.endRun()
+		r.stoppedByDaemon = true
+	case errors.Is(err, api.NotShutDown):
+		r.cfg.Log.Warn("a container of this evacuated member has not shut down, and keeps running", "instance", i.Name, "project", i.Project)
+		r.run.outlastedEvacuation = true
+	case evacuated.Err() == nil:
+		return err
+	}
+	return nil
+}
+
+// observeEvacuation reports whether the evacuation has given a container up. That lasts until the member is restored or may kill,
+// because many programs take a second signal as a request to exit at once.
+func (r *runner) observeEvacuation(view *state.View, i *state.Instance) (outlasted bool) {
+	if r.run == nil || !r.run.outlastedEvacuation || i == nil {
+		return false
+	}
+	order, config := evacuationOrder(view, i)
+	r.run.outlastedEvacuation = isEvacuated(view, i) && order.rule(config).killedBy == ""
+	return r.run.outlastedEvacuation
 }
 
 // forceEvacuation cuts the shutdown of a container short if the evacuation of its member has been repeated with force-stop.
 func (s *scanner) forceEvacuation(view *state.View, i *state.Instance) {
 	if m, ok := view.Member(i.MemberID); ok && m.MaintenanceMode == api.EvacuationForceStop {
 		if op := s.runners.holder(i.ID); op != nil && op.halting.Load() {
-			op.force()
+			op.force(stopOrder{cause: causeEvacuation})
 		}
 	}
 }
 
-// ExpectShutdown leaves the containers that an evacuation would stop to Shutdown, which orders them.
+// ExpectShutdown leaves the containers that an evacuation would stop to Shutdown, which orders them. Those that it moves get no more
+// time than Shutdown would give them.
 func (s *Service) ExpectShutdown() { s.expectsShutdown.Store(true) }
 
-// EvacuationTimeout is how long the instances of an evacuated member may take to stop.
-func EvacuationTimeout(view *state.View, member string) time.Duration {
-	longest := defaultShutdownTimeout
-	for _, i := range view.InstancesOn(member) {
-		config, _ := view.Expand(i)
-		longest = max(longest, shutdownTimeout(config))
+// EvacuationTimeout returns how long some instances of an evacuated member may take to stop, and whether all are then killed.
+func EvacuationTimeout(view *state.View, all []*state.Instance, killAfter *int) (longest time.Duration, kills bool) {
+	kills = true
+	for _, i := range all {
+		order, config := evacuationOrder(view, i)
+		order.killAfter = killAfter
+		rule := order.rule(config)
+		longest, kills = max(longest, rule.timeout), kills && rule.killedBy != ""
 	}
-	return longest + 2*retryInterval
+	return longest, kills
 }
 
 // Footprint returns the bytes that an instance of this member uses, as far as they are known: in memory without the page

@@ -132,13 +132,6 @@ func (h *host) status(id string) (api.StatusCode, error) {
 // isActive reports whether a container with this status has processes, or is about to.
 func isActive(status api.StatusCode) bool { return status != api.Stopped && status != api.Stopping }
 
-// kill kills a container. It gives up on one that the kernel cannot kill, such as for a hung disk.
-func (h *host) kill(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
-	defer cancel()
-	return h.cfg.Runtime.Kill(ctx, id)
-}
-
 // cleanupContext returns a context for work that must be done even if ctx has ended.
 func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)

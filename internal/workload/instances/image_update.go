@@ -27,7 +27,7 @@ func (s *Service) PrepareImageUpdate(
 	view *raftstore.View, i *state.Instance, post api.InstanceUpdatePost, by *api.EventRequestor,
 ) (ImageUpdateTask, error) {
 	timeout, err := trialTimeout(post.Timeout)
-	if err = cmp.Or(err, checkUpdatable(view.View, i)); err != nil {
+	if err = cmp.Or(err, api.CheckKillAfter(post.KillAfter), checkUpdatable(view.View, i)); err != nil {
 		return nil, err
 	}
 	source, err := updateSource(view, i, post.Source)
@@ -35,7 +35,10 @@ func (s *Service) PrepareImageUpdate(
 		return nil, err
 	}
 	return func(ctx context.Context, progress Progress) (api.InstanceUpdateResult, error) {
-		u := &imageUpdate{root: uuid.NewString(), discard: post.Discard, timeout: timeout, by: by, report: progress.Under(progressUpdate)}
+		u := &imageUpdate{
+			root: uuid.NewString(), discard: post.Discard, timeout: timeout, killAfter: post.KillAfter, by: by,
+			report: progress.Under(progressUpdate),
+		}
 		var err error
 		if u.image, err = s.cfg.Images.ResolveLatest(ctx, view, i.Project, source, by, u.report); err != nil {
 			return u.result, err
@@ -86,11 +89,12 @@ type imageUpdate struct {
 	// root is the ID of the new root volume.
 	root string
 	// keys change with the root volume.
-	keys    map[string]string
-	discard bool
-	timeout time.Duration
-	by      *api.EventRequestor
-	report  func(text string)
+	keys      map[string]string
+	discard   bool
+	timeout   time.Duration
+	killAfter *int
+	by        *api.EventRequestor
+	report    func(text string)
 
 	// diff is nil with discard. volumes are the VOLUMEs of the former and the new image.
 	diff    *rootdiff.Diff
@@ -216,7 +220,7 @@ func (u *imageUpdate) switchOver(ctx context.Context) error {
 		return err
 	}
 	u.report("Stopping the instance")
-	if u.halted, err = u.haltForUpdate(view, i); err != nil {
+	if u.halted, err = u.haltForUpdate(ctx, view, i, stopOrder{cause: causeUpdate, killAfter: u.killAfter, by: u.by}); err != nil {
 		return err
 	}
 	if err := u.cfg.Failpoint.At(PointStopped); err != nil {

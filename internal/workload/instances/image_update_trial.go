@@ -180,7 +180,7 @@ func (r *runner) settleUpdate() (failure string, err error) {
 			return failure, err
 		}
 		defer admit()
-		if _, err := r.haltForUpdate(view, i); err != nil {
+		if _, err := r.haltForUpdate(r.ctx, view, i, stopOrder{cause: causeRollback}); err != nil {
 			return failure, err
 		}
 		if err := r.cfg.Failpoint.At(PointUpdateStopped); err != nil {
@@ -218,16 +218,15 @@ func savedVolumes(view *state.View, i *state.Instance) string {
 		commandTarget(i), snap.Name, strings.Join(names, ", "))
 }
 
-// haltForUpdate shuts a container down, and reports whether it was running. The desired state stays. A canceled request does not
-// shorten the shutdown, which would kill the program.
-func (r *runner) haltForUpdate(view *state.View, i *state.Instance) (wasRunning bool, err error) {
+// haltForUpdate shuts a container down, and reports whether it was running. The desired state stays.
+func (r *runner) haltForUpdate(ctx context.Context, view *state.View, i *state.Instance, order stopOrder) (wasRunning bool, err error) {
 	status, err := r.status(r.id)
 	if err != nil {
 		return false, err
 	}
 	if status != api.Stopped {
 		config, _ := view.Expand(i)
-		if err := r.halt(r.ctx, r.op, r.id, config, ""); err != nil {
+		if err := r.set.halt(ctx, r.op, i, config, order); err != nil {
 			return false, err
 		}
 	}

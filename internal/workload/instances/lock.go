@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
@@ -49,8 +50,11 @@ type operation struct {
 	err      error         // valid after done is closed
 
 	// forced ends when a forced stop supersedes the operation, which then kills the container instead of waiting for it.
-	forced context.Context
-	force  context.CancelFunc
+	forced    context.Context
+	forcedBy  atomic.Pointer[stopOrder]
+	setForced context.CancelFunc
+	// request is the API operation that waits for this one, or nil.
+	request *operations.Op
 	// expired ends with the timeout of a later request that shares the operation's shutdown.
 	expired context.Context
 	expire  context.CancelFunc
@@ -71,9 +75,15 @@ type operation struct {
 
 func newOperation(name string) *operation {
 	op := &operation{name: name, done: make(chan struct{})}
-	op.forced, op.force = context.WithCancel(context.Background())
+	op.forced, op.setForced = context.WithCancel(context.Background())
 	op.expired, op.expire = context.WithCancel(context.Background())
 	return op
+}
+
+// force supersedes the operation with a stop that kills.
+func (op *operation) force(by stopOrder) {
+	op.forcedBy.CompareAndSwap(nil, &by)
+	op.setForced()
 }
 
 // isBackground reports whether the daemon may begin the operation by itself. Requests wait for those instead of failing.
@@ -115,7 +125,7 @@ func (s *runnerSet) lock(ctx context.Context, id string, op *operation, waitFor 
 			return r, nil, ctx.Err()
 		}
 	}
-	r.op = op
+	r.op, op.request = op, operations.FromContext(ctx)
 	return r, op, nil
 }
 

@@ -29,10 +29,14 @@ type MoveRequest struct {
 	// Devices replace those of the same name.
 	Devices  map[string]map[string]string
 	Profiles []string
-	// Restart permits moving a running container. It is shut down as for a shutdown of the host, and started on the target.
+	// Restart permits moving a running container. It is shut down, and started on the target.
 	Restart bool
 	// OnStop, unless nil, is called before that shutdown.
 	OnStop func()
+	// KillAfter, unless nil, is the number of seconds after which the shutdown kills.
+	KillAfter *int
+	// Switchover says that the move promotes a replica.
+	Switchover bool
 }
 
 // CheckMove reports why a move would be rejected, as far as the replicated state tells. It has no side effects.
@@ -164,6 +168,9 @@ func (s *Service) PrepareMove(view *state.View, i *state.Instance, req MoveReque
 	if i.MemberID != s.cfg.Store.ID() {
 		return nil, errOwnerAbsent(view, i)
 	}
+	if err := api.CheckKillAfter(req.KillAfter); err != nil {
+		return nil, err
+	}
 	if shouldRun(i) || !i.Running { // otherwise the Task clears the desired state first
 		if err := CheckMove(view, i, req); err != nil {
 			return nil, err
@@ -221,7 +228,7 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 			return err
 		}
 	}
-	d := &departure{runner: r, view: view, row: i, onStop: req.OnStop, release: func() {}}
+	d := &departure{runner: r, view: view, row: i, req: req, by: by, release: func() {}}
 	defer func() { d.release() }()
 	r.admitRounds()
 	err = mover.Move(ctx, moves.Request{
@@ -247,10 +254,11 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 // A departure is an instance on the source of its move.
 type departure struct {
 	*runner
-	view   *state.View
-	row    *state.Instance
-	onStop func()
-	// halted says that the move has stopped the container.
+	view *state.View
+	row  *state.Instance
+	req  MoveRequest
+	by   *api.EventRequestor
+	// halted says that the move has asked the container to shut down.
 	halted bool
 	// release admits file sessions again.
 	release func()
@@ -278,14 +286,29 @@ func (d *departure) stop(ctx context.Context) error {
 		d.excludeRounds() // a frozen container could not shut down
 		d.endRun()
 		d.halted, d.stoppedByDaemon = true, true
-		if d.onStop != nil {
-			d.onStop()
+		if d.req.OnStop != nil {
+			d.req.OnStop()
 		}
-		err = d.halt(d.ctx, d.op, d.id, config, "") // a cancellation must not cut the shutdown short
+		if err := d.set.halt(ctx, d.op, d.row, config, d.order()); err != nil {
+			return err
+		}
 		d.unplug(ctx)
 	}
-	d.op.departed.Store(err == nil)
-	return err
+	d.op.departed.Store(true)
+	return nil
+}
+
+func (d *departure) order() stopOrder {
+	order := stopOrder{cause: causeMove, killAfter: d.req.KillAfter, by: d.by}
+	switch {
+	case d.expectsShutdown.Load():
+		order.cause = causeHostShutdown
+	case d.req.Switchover:
+		order.cause = causeSwitchover
+	case d.req.Config[state.EvacuationOriginKey] != "":
+		order.cause = causeEvacuation
+	}
+	return order
 }
 
 // restart starts the container again after its move was aborted.

@@ -62,6 +62,8 @@ type observed struct {
 	// startReported says that this daemon has reported the start of the watched container.
 	startReported bool
 	stopRequested bool
+	// outlastedEvacuation says that the container has not shut down for the evacuation, which may not kill it.
+	outlastedEvacuation bool
 	// plugged says that host-side NICs may exist.
 	plugged bool
 	// mayBeFrozen says that an interrupted copy may have left the container frozen.
@@ -230,6 +232,8 @@ func planActive(d desired, o observed) step {
 	switch {
 	case !o.watched || o.exited:
 		return stepWatch
+	case d.evacuated && o.outlastedEvacuation:
+		return stepNone
 	case d.evacuated:
 		return stepEvacuate
 	case !d.running, !d.startReported && !o.startReported:
@@ -268,7 +272,7 @@ func planStopped(d desired, o observed) step {
 	switch wanted := d.running || d.alwaysStart && !o.powerDecided; {
 	case !wanted, d.evacuated, o.startFailures >= maxStartFailures:
 		return stepNone
-	case d.neverStart && !o.stoppedByDaemon:
+	case d.neverStart && !o.stoppedByDaemon && d.pending != state.OperationRebuild: // an earlier daemon has stopped it for that
 		return stepStayStopped
 	case d.lacksData && !d.failed:
 		return stepReportNoData

@@ -22,7 +22,10 @@ func CheckAction(put api.InstanceStatePut) error {
 	if put.Stateful {
 		return api.Errorf(api.NotImplemented, "The state of a running container cannot be saved")
 	}
-	return nil
+	if put.ForMove && (put.Action != opStop || put.Force) || put.KillAfter != nil && !put.ForMove {
+		return api.Errorf(api.BadRequest, "for_move requires a stop without force, and kill_after requires for_move")
+	}
+	return api.CheckKillAfter(put.KillAfter)
 }
 
 // ActionApplies reports whether a request for all instances of a project concerns one in this state.
@@ -47,6 +50,12 @@ func (s *Service) PrepareSetState(view *state.View, i *state.Instance, put api.I
 	}
 	if err != nil {
 		return nil, err
+	}
+	if put.ForMove {
+		order := stopOrder{cause: causeMove, killAfter: put.KillAfter, by: by}
+		return func(ctx context.Context, _ Progress) error {
+			return s.runners.do(ctx, i.ID, opMove, func(r *runner) error { return r.handleStopForMove(ctx, order) })
+		}, nil
 	}
 	timeout := defaultStopTimeout
 	if put.Force {
@@ -99,7 +108,7 @@ func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by
 	}
 	shared := false
 	waitFor := func(holder *operation) bool {
-		holder.force()
+		holder.force(stopOrder{cause: causeForced, by: by})
 		shared = holder.name == opStop
 		ending := []string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove, opImageUpdate, opPersist}
 		return holder.isBackground() || slices.Contains(ending, holder.name)

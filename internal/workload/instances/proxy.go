@@ -27,7 +27,7 @@ func (r *runner) startProxies(ctx context.Context, view *state.View, i *state.In
 		}
 	}
 	if err != nil {
-		return killedAfterStart{errors.Join(err, r.kill(context.WithoutCancel(ctx), r.id))}
+		return killedAfterStart{errors.Join(err, r.set.kill(context.WithoutCancel(ctx), r.id, stopOrder{cause: causeProxyFailed}, ""))}
 	}
 	return nil
 }

@@ -134,7 +134,7 @@ func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err e
 	now := time.Now()
 	o = observed{
 		plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed, stoppedByDaemon: r.stoppedByDaemon,
-		powerDecided: r.powerDecided, startFailures: r.startFailures,
+		powerDecided: r.powerDecided, startFailures: r.startFailures, outlastedEvacuation: r.observeEvacuation(view, i),
 	}
 	if r.run != nil { // before the status: an exit in between must not look like a new run
 		exit := r.run.exit.Load()
@@ -201,9 +201,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepUnplug:
 		r.unplug(ctx)
 	case stepKillStale:
-		r.cfg.Log.Info("stopping an instance that another member owns", "instance", d.row.Name, "project", d.row.Project)
 		r.endRun()
-		return r.kill(ctx, r.id)
+		return r.set.kill(ctx, r.id, stopOrder{cause: causeFence}, "")
 	case stepWriteBack:
 		return r.writeBack(ctx, d.view)
 	case stepComplete:

@@ -196,7 +196,7 @@ func (t *restoration) killContainer(ctx context.Context) error {
 	}
 	t.endRun()
 	t.stoppedByDaemon = true
-	if _, err := t.stop(context.WithoutCancel(ctx), status, 0); err != nil {
+	if _, err := t.stop(context.WithoutCancel(ctx), status, 0, stopOrder{cause: causeRestore, by: t.by}); err != nil {
 		return err
 	}
 	t.killed = true

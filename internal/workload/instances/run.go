@@ -140,7 +140,7 @@ func (s *scanner) preempt(ctx context.Context, id string) {
 	if _, _, err := s.findOwned(ctx, id); !errors.Is(err, api.NotOwner) {
 		return
 	}
-	if err := s.kill(ctx, id); err != nil {
+	if err := s.runners.kill(ctx, id, stopOrder{cause: causeFence}, ""); err != nil {
 		s.cfg.Log.Warn("cannot kill a container that another member owns", "id", id, "err", err)
 	}
 }

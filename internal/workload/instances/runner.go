@@ -60,6 +60,8 @@ type run struct {
 	autostarted time.Time
 	// stopRequested says that a user has asked the container to shut down, even if that request has timed out.
 	stopRequested bool
+	// outlastedEvacuation says that the evacuation of this member has stopped waiting for the container.
+	outlastedEvacuation bool
 	// imageCheck is the health check of the image, or nil. It is valid if hasImageCheck is set.
 	imageCheck    *application.Healthcheck
 	hasImageCheck bool

@@ -35,9 +35,10 @@ func (hungRuntime) Release(string) error                        { return nil }
 
 func TestKillOfAHungContainerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestService(Config{Records: instancestest.New(), Runtime: hungRuntime{}})
+		env := controller.Env{Store: emptyStore{view: &raftstore.View{View: state.New().View()}}}
+		s := newTestService(Config{Env: env, Records: instancestest.New(), Runtime: hungRuntime{}})
 		err := s.runners.do(t.Context(), "a", opStop, func(r *runner) error {
-			_, err := r.stop(t.Context(), api.Running, 0)
+			_, err := r.stop(t.Context(), api.Running, 0, stopOrder{cause: causeForced})
 			return err
 		})
 		if !errors.Is(err, context.DeadlineExceeded) {
@@ -107,6 +108,7 @@ func newTestService(cfg Config) *Service {
 	cfg.Departures = instancestest.NoDepartures{}
 	cfg.Leases = instancestest.NoLeases{}
 	cfg.Proxies = instancestest.Proxies{}
+	cfg.AttachAudit, cfg.Audit = func(*state.Command) {}, func(context.Context, api.AuditEntry, bool) {}
 	return NewService(NewContainers(cfg), nil)
 }
 

@@ -7,49 +7,62 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
+	"sync"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
-// defaultShutdownTimeout is the default of boot.host_shutdown_timeout.
-const defaultShutdownTimeout = 30 * time.Second
-
-func shutdownTimeout(config map[string]string) time.Duration {
-	return seconds(config["boot.host_shutdown_timeout"], defaultShutdownTimeout)
-}
-
-// halt stops a container that is to run again later. It kills the container after its timeout, or at once if action is
-// "force-stop".
-func (h *host) halt(ctx context.Context, op *operation, id string, config map[string]string, action string) error {
-	if err := h.cfg.Runtime.RunAgain(id, true); err != nil { // it must stop all the same
-		h.cfg.Log.Warn("cannot record that a container is to run again", "id", id, "err", err)
-	}
-	if action == "force-stop" || h.shutDown(ctx, op, id, shutdownTimeout(config)) != nil {
-		return h.kill(context.WithoutCancel(ctx), id)
-	}
-	return nil
-}
-
 // Shutdown stops all containers of this member for a shutdown of the host, in descending order of boot.stop.priority. They
 // start again with the next daemon; this one starts nothing more. When ctx ends, the remaining containers are killed.
-// progress is told which instances are still stopping.
+// progress is told which instances are still stopping, and which are killed. It is called from several goroutines.
 func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 	s.shuttingDown.Store(true)
 	view := s.localView()
 	if !view.Loaded() {
 		return
 	}
+	all := s.hosted(view.View)
+	apart := map[string]bool{}
+	for _, i := range all {
+		apart[i.Project] = apart[i.Project] || couldDelayOthers(view.View, i)
+	}
+	sequences := map[string][]*state.Instance{}
+	for _, i := range all {
+		key := ""
+		if apart[i.Project] {
+			key = i.Project
+		}
+		sequences[key] = append(sequences[key], i)
+	}
+	var stopping sync.WaitGroup
+	for _, sequence := range sequences {
+		stopping.Go(func() { s.shutdownInOrder(ctx, view.View, sequence, progress) })
+	}
+	stopping.Wait()
+}
+
+// couldDelayOthers reports whether a tenant has given a container a long timeout. Its project then shuts down beside the others, or it
+// could use up the time that the host allows for all.
+func couldDelayOthers(view *state.View, i *state.Instance) bool {
+	p, ok := view.Project(i.Project)
+	if !ok || !view.IsRestricted(i.Project) || p.Config["restricted.containers.lowlevel"] == "allow" {
+		return false
+	}
+	config, _ := view.Expand(i)
+	return stopOrder{cause: causeHostShutdown}.rule(config).timeout > defaultShutdownTimeout
+}
+
+func (s *Service) shutdownInOrder(ctx context.Context, view *state.View, all []*state.Instance, progress func(text string)) {
 	groups := map[int][]*state.Instance{}
-	for _, i := range s.hosted(view.View) {
+	for _, i := range all {
 		config, _ := view.Expand(i)
 		priority, _ := strconv.Atoi(config["boot.stop.priority"])
 		groups[priority] = append(groups[priority], i)
 	}
 	for _, priority := range slices.Backward(slices.Sorted(maps.Keys(groups))) {
-		s.shutdownGroup(ctx, view.View, groups[priority], progress)
+		s.shutdownGroup(ctx, view, groups[priority], progress)
 	}
 }
 
@@ -79,7 +92,7 @@ func (s *Service) shutdownGroup(ctx context.Context, view *state.View, group []*
 		}
 		stopping = append(stopping, i)
 		go func() {
-			if err := s.shutdownInstance(ctx, view, i); err != nil {
+			if err := s.shutdownInstance(ctx, view, i, progress); err != nil {
 				s.cfg.Log.Error("cannot stop an instance for the host's shutdown", "instance", i.Name, "project", i.Project, "err", err)
 			}
 			done <- i
@@ -94,15 +107,21 @@ func (s *Service) shutdownGroup(ctx context.Context, view *state.View, group []*
 
 // shutdownInstance stops a container, with or without its lock. It waits for an operation such as a start, but no longer
 // than the instance's timeout, and not for one that is already shutting the container down.
-func (s *Service) shutdownInstance(ctx context.Context, view *state.View, i *state.Instance) error {
+func (s *Service) shutdownInstance(ctx context.Context, view *state.View, i *state.Instance, onKill func(string)) error {
 	config, _ := view.Expand(i)
-	waiting, cancel := context.WithTimeout(ctx, shutdownTimeout(config))
+	order := stopOrder{cause: causeHostShutdown, onKill: onKill}
+	waiting, cancel := context.WithTimeout(ctx, order.rule(config).timeout)
 	defer cancel()
 	op := newOperation(opStop)
 	if r, holder, _ := s.runners.lock(waiting, i.ID, op, func(holder *operation) bool { return !holder.halting.Load() }); holder == op {
 		defer s.runners.release(r, nil)
 	}
-	if err := s.halt(ctx, op, i.ID, config, config["boot.host_shutdown_action"]); err != nil {
+	order.action = config["boot.host_shutdown_action"]
+	err := s.runners.halt(ctx, op, i, config, order)
+	if err != nil && ctx.Err() != nil {
+		err = s.runners.kill(context.WithoutCancel(ctx), i.ID, order, "the daemon cannot wait any longer")
+	}
+	if err != nil {
 		return err
 	}
 	ctx, cancel = cleanupContext(ctx)

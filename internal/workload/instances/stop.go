@@ -41,7 +41,7 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 		r.watch()
 	}
 	r.run.stopRequested = true
-	event, err := r.stop(ctx, status, timeout)
+	event, err := r.stop(ctx, status, timeout, stopOrder{cause: causeForced, by: by})
 	if err == nil {
 		err = r.cfg.Failpoint.At(PointStopped)
 	}
@@ -78,6 +78,27 @@ func errAlreadyStopped() error {
 	return api.Errorf(api.BadRequest, "The instance is already stopped").WithDetail(api.AlreadyStopped).WithHint("nothing to do")
 }
 
+// handleStopForMove stops an instance for a client that moves it to another cluster. If that fails, the instance stays wanted.
+func (r *runner) handleStopForMove(ctx context.Context, order stopOrder) error {
+	view, i, err := r.loadLinearizably(ctx)
+	if err != nil {
+		return err
+	}
+	if r.checkStopped(r.id, errRunning(i)) == nil {
+		return r.handleStop(ctx, defaultStopTimeout, order.by)
+	}
+	config, _ := view.Expand(i)
+	if err := r.set.halt(ctx, r.op, i, config, order); err != nil {
+		return err
+	}
+	r.unplug(ctx)
+	if r.run != nil {
+		r.run.stopRequested = true
+	}
+	r.powerDecided = true
+	return r.finishStop(ctx, view, i, "shutdown", order.by)
+}
+
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
 func (r *runner) handleRestart(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
 	if err := r.beginRestart(ctx, timeout, by); err != nil {
@@ -105,16 +126,11 @@ func (r *runner) beginRestart(ctx context.Context, timeout time.Duration, by *ap
 	if err := r.checkMayStart(i); err != nil {
 		return err
 	}
-	if err := r.cfg.Runtime.RunAgain(r.id, true); err != nil { // for the next daemon, if this one exits first
+	if err := r.cfg.Runtime.RunAgain(r.id, true); err != nil { // for an exit after the timeout, or after that of this daemon
 		return err
 	}
-	if _, err := r.stop(ctx, status, timeout); err != nil {
-		if ctx.Err() == nil { // otherwise this daemon is exiting, and the container may still shut down
-			err = errors.Join(err, r.cfg.Runtime.RunAgain(r.id, false))
-		}
-		return err
-	}
-	return nil
+	_, err = r.stop(ctx, status, timeout, stopOrder{cause: causeForced, by: by})
+	return err
 }
 
 // finishRestart starts the container that beginRestart has stopped.
@@ -129,15 +145,15 @@ func (r *runner) finishRestart(ctx context.Context, by *api.EventRequestor) erro
 	return r.startAgain(ctx, view, i, by)
 }
 
-// stop shuts a container down or, with a timeout of 0 or after a forced stop, kills it. It returns the lifecycle event.
-func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.Duration) (event string, err error) {
+// stop shuts a container down or, with a timeout of 0 or after a forced stop, kills it by order. It returns the lifecycle event.
+func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.Duration, order stopOrder) (event string, err error) {
 	event = "shutdown"
 	if timeout != 0 {
-		err = r.shutDownForRequests(ctx, timeout)
+		err = r.shutDownForRequests(ctx, timeout, order.by)
 	}
 	if timeout == 0 || r.op.forced.Err() != nil {
 		event = "stopped"
-		err = r.kill(ctx, r.id)
+		err = r.set.kill(ctx, r.id, *cmp.Or(r.op.forcedBy.Load(), &order), "")
 	}
 	if err != nil {
 		return "", errShutdown(status, err)
@@ -147,13 +163,17 @@ func (r *runner) stop(ctx context.Context, status api.StatusCode, timeout time.D
 }
 
 // shutDown signals a container's init, and waits until the container exits or a forced stop supersedes op.
-func (h *host) shutDown(ctx context.Context, op *operation, id string, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// Unless the stop is planned work, the runtime kills an application that ignores its signal.
+func (s *runnerSet) shutDown(ctx context.Context, op *operation, id string, timeout time.Duration, order stopOrder) error {
+	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(op.forced, cancel)()
 	op.halting.Store(true)
 	defer op.halting.Store(false)
-	err := h.cfg.Runtime.Stop(ctx, id)
+	killed, err := s.host.cfg.Runtime.Shutdown(waiting, id, !order.cause.isPlanned())
+	if killed {
+		s.reportKill(id, order, "its program ignores the stop signal")(ctx)
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return errStillRunning
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	progressStop = "stop_progress"
+	progressStop = api.OperationStopProgress
 	// applicationStopNotice and systemStopNotice are how long a shutdown may take before the request says what it waits for.
 	applicationStopNotice = 2 * time.Second
 	systemStopNotice      = 30 * time.Second
@@ -32,7 +32,7 @@ func (s *Service) attendShutdown(
 	var notice sync.WaitGroup
 	notice.Go(func() {
 		for progress != nil && wait.Sleep(waiting, delay) {
-			op, cause := s.runners.holder(i.ID), s.cfg.Runtime.DescribeStop(i.ID)
+			op, cause := s.runners.holder(i.ID), s.cfg.Runtime.DescribeStop(i.ID, true)
 			if op != nil && op.halting.Load() && cause != "" {
 				progress(progressStop, fmt.Sprintf("Waiting up to %.0f s for %s: %s; %s", timeout.Seconds(), i.Name, cause, force))
 				return
@@ -45,7 +45,7 @@ func (s *Service) attendShutdown(
 	if !errors.Is(err, errStillRunning) {
 		return err
 	}
-	cause := s.cfg.Runtime.DescribeStop(i.ID)
+	cause := s.cfg.Runtime.DescribeStop(i.ID, true)
 	if cause == "" {
 		return err
 	}
@@ -60,12 +60,12 @@ func errShutdown(status api.StatusCode, cause error) error {
 }
 
 // shutDownForRequests is shutDown until the first timeout of the requests that share the operation.
-func (r *runner) shutDownForRequests(ctx context.Context, timeout time.Duration) error {
+func (r *runner) shutDownForRequests(ctx context.Context, timeout time.Duration, by *api.EventRequestor) error {
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.op.expired, cancel)()
 	r.op.expirable.Store(true)
-	err := r.shutDown(waiting, r.op, r.id, timeout)
+	err := r.set.shutDown(waiting, r.op, r.id, timeout, stopOrder{cause: causeRequest, by: by})
 	if errors.Is(err, context.Canceled) && r.op.expired.Err() != nil {
 		return errStillRunning
 	}

@@ -21,7 +21,7 @@ func (r *runner) writeBack(ctx context.Context, view *state.View) error {
 	case record.Root != "" && record.Root != i.Root():
 		r.cfg.Log.Warn("stopping a container that was started from a replaced root volume", "instance", i.Name, "project", i.Project)
 		r.endRun()
-		if err := r.kill(ctx, r.id); err != nil {
+		if err := r.set.kill(ctx, r.id, stopOrder{cause: causeReplacedRoot}, ""); err != nil {
 			return err
 		}
 		return r.journal.drop(r.id)

@@ -24,8 +24,9 @@ func (a *App) WaitBounded(ctx context.Context, c *client.Client, op *api.Operati
 // Wait blocks until op finishes or ctx is done, and returns its final state. It displays the progress after title; an
 // empty title disables the display.
 func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, title string) (*api.Operation, error) {
-	line := a.StatusLine()
+	line, notices := a.StatusLine(), a.ShutdownNotices()
 	progress := func(op *api.Operation) {
+		notices(op)
 		if text := progressText(op); text != "" {
 			line(title + ": " + text)
 			if a.OnProgress != nil {
@@ -38,6 +39,7 @@ func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, tit
 	}
 	ended, err := c.Wait(ctx, op, progress)
 	line("")
+	a.WarnOfKills(ended)
 	if errors.Is(err, context.Canceled) {
 		return nil, InterruptedError(op)
 	}

@@ -53,18 +53,16 @@ func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, pu
 		return err
 	}
 	// Only an operation that has started leaves a log; an immediate failure is explained by its message.
-	started, explained := false, false
-	_, err = c.Wait(ctx, op, func(op *api.Operation) {
+	started, notices := false, a.ShutdownNotices()
+	ended, err := c.Wait(ctx, op, func(op *api.Operation) {
 		started = started || !op.StatusCode.IsFinal()
-		if text, ok := op.Metadata["stop_progress"].(string); ok && !explained && !op.StatusCode.IsFinal() {
-			explained = true
-			a.Noticef("%s", text)
-		}
+		notices(op)
 	})
+	a.WarnOfKills(ended)
 	switch {
 	case errors.Is(err, context.Canceled):
 		return cli.InterruptedError(op)
-	case err != nil && started && !errors.Is(err, api.BadRequest):
+	case err != nil && started && !errors.Is(err, api.BadRequest) && !errors.Is(err, api.NotShutDown):
 		return fmt.Errorf("%w\nTry `incus info --show-log %s` for more info", err, name)
 	}
 	return err

@@ -61,7 +61,7 @@ func Has(local *api.MemberData, e api.JoinEntity) bool {
 
 // awaitJoin waits for a join, and names the data on the server that the cluster has no records of.
 func awaitJoin(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation) error {
-	if _, err := a.WaitBounded(ctx, c, op, "Joining cluster"); err != nil {
+	if _, err := a.Wait(ctx, c, op, "Joining cluster"); err != nil {
 		return err
 	}
 	clusterops.ReportUnknown(ctx, a, c)

@@ -47,7 +47,7 @@ func (m *Host) FollowConsoleLog(name string, lines int) (io.ReadCloser, error) {
 }
 
 // DescribeStop has the same answer for every container.
-func (*Host) DescribeStop(string) string { return `"init" has not exited after SIGPWR` }
+func (*Host) DescribeStop(string, bool) string { return `"init" has not exited after SIGPWR` }
 
 // Signal does nothing, because the containers have no processes.
 func (*Host) Signal(string, syscall.Signal) error { return nil }

@@ -272,13 +272,13 @@ func (m *Host) Start(_ context.Context, s runtime.Spec) error {
 	return nil
 }
 
-func (m *Host) Stop(ctx context.Context, name string) error {
+func (m *Host) Shutdown(ctx context.Context, name string, _ bool) (killed bool, err error) {
 	if m.runHook("stop", name) != nil {
 		_, err := m.Wait(ctx, name)
-		return err
+		return false, err
 	}
 	m.exit(name, runtime.End{})
-	return nil
+	return false, nil
 }
 
 func (m *Host) Kill(ctx context.Context, name string) error {

@@ -21,6 +21,7 @@ type maintenanceOptions struct {
 	action, title string
 	mode, format  string
 	force, dryRun bool
+	killAfter     *int
 }
 
 func evacuateCommand(a *cli.App) *cobra.Command {
@@ -32,7 +33,8 @@ func evacuateCommand(a *cli.App) *cobra.Command {
 		"Its instances move to other members, and running ones restart there. Those that cannot move are stopped\n" +
 		"until the member is restored. Its database role moves to another member if one is eligible.\n\n" +
 		"The command waits until containers with automatic failover are protected again, and names those that are not.\n\n" +
-		"If a move fails, the member stays in service. Repeat the command to continue."
+		"If a move fails or a container does not shut down, the member stays in service.\n" +
+		"Repeat the command to continue."
 	cmd.Example = "  incus cluster evacuate server2 --dry-run\n  incus cluster evacuate server2\n  incus cluster evacuate server2 --action stop --force"
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "Print the plan with its reasons, and change nothing")
 	cmd.Flags().StringVar(&o.format, "format", table.Table, "Output `FORMAT` of --dry-run ("+strings.Join(table.Kinds(), "|")+")")
@@ -69,6 +71,7 @@ func (o *maintenanceOptions) command(a *cli.App, actionHelp string) *cobra.Comma
 			})(cmd, args)
 		},
 	}
+	cli.AddKillAfterFlag(cmd, &o.killAfter)
 	cmd.Flags().StringVar(&o.mode, "action", "", actionHelp)
 	cmd.Flags().BoolVarP(&o.force, "force", "f", false, "Do not prompt for confirmation")
 	return cmd
@@ -81,12 +84,12 @@ func (o *maintenanceOptions) run(ctx context.Context, a *cli.App, c *client.Clie
 			return err
 		}
 	}
-	op, err := c.UpdateMemberState(ctx, name, api.ClusterMemberStatePost{Action: o.action, Mode: o.mode})
+	op, err := c.UpdateMemberState(ctx, name, api.ClusterMemberStatePost{Action: o.action, Mode: o.mode, KillAfter: o.killAfter})
 	if err != nil {
 		return err
 	}
 	wait := a.WaitBounded
-	if op.MayCancel { // it copies instances, which takes any time
+	if op.MayCancel { // it copies or stops instances, which takes any time
 		wait = a.Wait
 	}
 	ended, err := wait(ctx, c, op, o.title)

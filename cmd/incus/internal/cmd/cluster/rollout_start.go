@@ -48,6 +48,7 @@ func rebootCommand(a *cli.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&o.post.IfNeeded, "if-needed", false, "Reboot only the members whose hosts report a pending reboot")
+	cli.AddKillAfterFlag(cmd, &o.post.KillAfter)
 	o.register(cmd)
 	return cmd
 }

@@ -17,6 +17,7 @@ import (
 
 // copyFlags are the flags of "incus copy".
 type copyFlags struct {
+	killAfter                   *int
 	config, devices, profiles   []string
 	noProfiles, ephemeral       bool
 	target, project, pool, mode string

@@ -43,6 +43,7 @@ func moveCommand(a *cli.App) *cobra.Command {
 	flags.BoolVar(&f.refresh, "refresh", false, "With --stateless, copy a running instance before it is shut down, and start it on the target")
 	flags.BoolVar(&f.inconsistent, "allow-inconsistent", false, "Allow a running instance to modify its files during the copy (applies only between clusters)")
 	flags.StringVar(&f.mode, "mode", "pull", "Transfer `MODE`: pull, push or relay (applies only between clusters)")
+	cli.AddKillAfterFlag(cmd, &f.killAfter)
 	a.CompleteConfigFlag(cmd, "instance")
 	cli.MustCompleteFlag(cmd, "target", a.CompleteMembers(cli.AnyPosition))
 	return cmd
@@ -100,7 +101,7 @@ func moveRequest(ctx context.Context, a *cli.App, c *client.Client, name, newNam
 	if post.Config, err = cli.ParseKeyValues(f.config); err != nil {
 		return post, err
 	}
-	post.Profiles = f.profiles
+	post.Profiles, post.KillAfter = f.profiles, f.killAfter
 	if f.noProfiles {
 		post.Profiles = []string{}
 	}

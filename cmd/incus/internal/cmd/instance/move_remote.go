@@ -34,6 +34,8 @@ type remoteMove struct {
 	source *api.InstanceFull
 	// protection is the value of protectionKey that the copy of a running instance gets after its refresh.
 	protection string
+	// killAfter is the value of --kill-after, or nil.
+	killAfter *int
 	// started is set once the copy may be running.
 	started bool
 }
@@ -54,7 +56,7 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 		return api.Errorf(api.BadRequest, "A snapshot cannot be moved").WithHint("create an instance from it: incus copy %s %s", source, destination)
 	}
 	f.refresh = false // a move never overwrites an instance
-	m := &remoteMove{app: a}
+	m := &remoteMove{app: a, killAfter: f.killAfter}
 	if m.remoteCopy, err = prepareRemoteCopy(ctx, a, source, destination, cmp.Or(moved, name), f); err != nil {
 		return err
 	}
@@ -171,24 +173,19 @@ func (m *remoteMove) switchOver(ctx context.Context) (*api.InstanceFull, error) 
 	return stopped, nil
 }
 
-// stopSource shuts the source down, and kills it after its timeout. It continues after an interrupt, because a rollback would
-// take a container that is still halting for a running one.
-func (m *remoteMove) stopSource(ctx context.Context) error {
-	timeout, err := strconv.Atoi(m.source.ExpandedConfig["boot.host_shutdown_timeout"])
-	if err != nil {
-		timeout = 30
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(timeout)*time.Second+rollbackTimeout)
+// stopSource shuts the source down. An interrupt cancels the server's wait, and the server then restarts a container that exits
+// later. The rollback needs the result in any case.
+func (m *remoteMove) stopSource(interrupted context.Context) error {
+	seconds, _ := strconv.Atoi(m.source.ExpandedConfig["boot.host_shutdown_timeout"])
+	seconds = min(max(*cmp.Or(m.killAfter, &seconds), 600), api.MaxKillAfter) // no less than the server's own timeout
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(interrupted), time.Duration(seconds)*time.Second+rollbackTimeout)
 	defer cancel()
-	begun := time.Now()
-	err = instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Timeout: &timeout})
-	if err == nil || time.Since(begun) < time.Duration(timeout)*time.Second {
+	op, err := m.Source.UpdateInstanceState(ctx, m.name, api.InstanceStatePut{Action: "stop", Timeout: &seconds, ForMove: true, KillAfter: m.killAfter})
+	if err != nil {
 		return err
 	}
-	err = instanceops.SetState(ctx, m.app, m.Source, m.name, api.InstanceStatePut{Action: "stop", Force: true})
-	if now, _, unknown := m.Source.Instance(ctx, m.name); unknown == nil && now.StatusCode == api.Stopped { // perhaps by itself
-		return nil
-	}
+	defer context.AfterFunc(interrupted, func() { _ = m.Source.CancelOperation(ctx, op.ID) })() // Incus refuses that
+	_, err = m.app.Wait(ctx, m.Source, op, "Stopping instance")
 	return err
 }
 

@@ -28,6 +28,7 @@ func updateCommand(a *cli.App) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&post.Discard, "discard", false, "Update even if that erases data on the root disk, or leaves a volume unused")
 	cmd.Flags().IntVar(&post.Timeout, "timeout", 600, "Seconds in which the new version must become healthy")
+	cli.AddKillAfterFlag(cmd, &post.KillAfter)
 	return cmd
 }
 

@@ -14,7 +14,10 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-type promoteFlags struct{ yes, skipReadiness bool }
+type promoteFlags struct {
+	yes, skipReadiness bool
+	killAfter          *int
+}
 
 func promoteCommand(a *cli.App) *cobra.Command {
 	var flags promoteFlags
@@ -36,6 +39,7 @@ func promoteCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "Take over without asking for confirmation")
 	cmd.Flags().BoolVarP(&flags.yes, "force", "f", false, "Same as --yes")
 	cmd.Flags().BoolVar(&flags.skipReadiness, "skip-readiness", false, "Take over even if a volume is missing or the container could not start")
+	cli.AddKillAfterFlag(cmd, &flags.killAfter)
 	return cmd
 }
 
@@ -45,12 +49,9 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, fla
 		return err
 	}
 	if r.OwnerOnline && r.OwnerUnavailablePool == "" {
-		op, err := c.UpdateReplica(ctx, name, api.ReplicaPost{Action: api.ReplicaSwitchOver})
+		op, err := c.UpdateReplica(ctx, name, api.ReplicaPost{Action: api.ReplicaSwitchOver, KillAfter: flags.killAfter})
 		if err == nil {
-			if _, err = a.WaitOrCancel(ctx, c, op, "Switching over"); err == nil {
-				a.Infof("Instance %s switched over from %s to %s; no data was lost", name, r.Owner, r.Holder)
-			}
-			return err
+			return awaitSwitchover(ctx, a, c, op, r)
 		}
 		if !isOwnerUnreachable(err, r) {
 			return err
@@ -60,6 +61,19 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, fla
 		}
 	}
 	return takeOver(ctx, a, c, r, flags)
+}
+
+func awaitSwitchover(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation, r *api.Replica) error {
+	ended, err := a.WaitOrCancel(ctx, c, op, "Switching over")
+	if err != nil {
+		return err
+	}
+	outcome := "; no data was lost"
+	if ended.Metadata[api.OperationKilled] != nil {
+		outcome = " after a kill"
+	}
+	a.Infof("Instance %s switched over from %s to %s%s", r.Instance, r.Owner, r.Holder, outcome)
+	return nil
 }
 
 // isOwnerUnreachable reports whether a switchover has failed because its request could not be forwarded. The leader declares a

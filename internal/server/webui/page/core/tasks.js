@@ -111,6 +111,7 @@ export class Task {
     } finally {
       this.operations.delete(begun.id);
     }
+    this.note(operation.metadata?.killed);
     if (operation.status_code !== 200) throw new APIError(operation.err || operation.status, 0, String(operation.metadata?.hint ?? ""));
     this.note(operation.metadata?.remains);
     return operation;
