@@ -10,6 +10,15 @@ const (
 	ModeRelay = "relay"
 )
 
+// Intents of a RemoteCopyPost.
+const (
+	// IntentCopy: the source stays.
+	IntentCopy = "copy"
+	// IntentMove: the client will delete the source with moved=true, which fails if the source has changed since the transfer began.
+	// An instance with security.protection.delete is refused.
+	IntentMove = "move"
+)
+
 // SourceMigration is the type of a source in another cluster.
 const SourceMigration = "migration"
 
@@ -47,4 +56,7 @@ type RemoteCopyPost struct {
 	// Verify is for an instance that is deleted after the copy. It compares all that is sent, even in a refresh that adds snapshots;
 	// with AllowInconsistent, the snapshots. It needs the extension migration_verify, which Incus does not have.
 	Verify bool `json:"verify,omitempty" yaml:"verify,omitempty"`
+	// Intent is IntentCopy or IntentMove; Incus does not have it. Without it, the servers guess, and may refuse to delete a changed
+	// source once within two minutes.
+	Intent string `json:"intent,omitempty" yaml:"intent,omitempty"`
 }

@@ -93,7 +93,7 @@ const (
 	// ReplicaSync runs a round.
 	ReplicaSync = "sync"
 	// ReplicaVerify compares the replica with the instance's volumes, and repairs it if they differ. The metadata of the operation
-	// then has the key "difference".
+	// then has the keys "difference" and "advice".
 	ReplicaVerify = "verify"
 	// ReplicaSwitchOver moves the instance to the holder, which loses no data. The owner must be online.
 	ReplicaSwitchOver = "switchover"
@@ -113,18 +113,31 @@ type ReplicaPost struct {
 	KillAfter *int `json:"kill_after,omitempty" yaml:"kill_after,omitempty"`
 }
 
-// A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.
+// Causes of a DivergedCopy.
+const (
+	// DivergedByTakeover: it is what the former owner of a promoted instance has of it, including the unreplicated writes.
+	DivergedByTakeover = "takeover"
+	// DivergedByRepair: it is a replica as it was before a verification has repaired it.
+	DivergedByRepair = "repair"
+	// DivergedByRestore: it is a replica that may be newer than its instance, whose state or disks were restored.
+	DivergedByRestore = "restore"
+)
+
+// A DivergedCopy is another version of an instance's volumes, which is kept until a user recovers or discards it.
 type DivergedCopy struct {
 	ID string `json:"id" yaml:"id"`
-	// Instance is the name that the instance had at the promotion.
+	// Instance is the name that the instance had at CreatedAt.
 	Instance string `json:"instance" yaml:"instance"`
 	Project  string `json:"project" yaml:"project"`
 	Location string `json:"location" yaml:"location"`
+	// Cause is empty before release 0.6.0, which has only takeovers.
+	Cause string `json:"cause" yaml:"cause"`
 	// Available is false until the member has returned and set the copy aside.
 	Available bool `json:"available" yaml:"available"`
 	// Volumes has the names of the custom volumes in the copy.
 	Volumes []string `json:"volumes" yaml:"volumes"`
-	// DivergedAt is the capture time of the promoted round, and CreatedAt the time of the promotion.
+	// DivergedAt is the capture time of the promoted round, and CreatedAt the time of the promotion. For the other causes, both are
+	// the time of the copy.
 	DivergedAt time.Time `json:"diverged_at" yaml:"diverged_at"`
 	CreatedAt  time.Time `json:"created_at" yaml:"created_at"`
 }

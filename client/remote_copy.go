@@ -32,6 +32,8 @@ type RemoteCopy struct {
 	Address string
 	// Verify sets api.RemoteCopyPost.Verify for an instance.
 	Verify bool
+	// Intent is api.RemoteCopyPost.Intent.
+	Intent string
 	// Progress, if not nil, is called with every observed state of the target's operation.
 	Progress func(*api.Operation)
 }
@@ -71,12 +73,28 @@ func (r RemoteCopy) Volume(ctx context.Context, source api.StorageVolumeSource, 
 	})
 }
 
+// DeleteMovedInstance deletes the source of a RemoteCopy with api.IntentMove. The operation fails with api.Conflict if the instance
+// has changed since that began. A server before 0.6.0 deletes it regardless.
+func (c *Client) DeleteMovedInstance(ctx context.Context, name string) (*api.Operation, error) {
+	reply, err := c.Query(ctx, http.MethodDelete, c.path(url.Values{"moved": {"1"}}, "instances", name), nil, "")
+	if err != nil {
+		return nil, err
+	}
+	return reply.Operation()
+}
+
+// DeleteMovedStorageVolume is DeleteMovedInstance for a custom volume.
+func (c *Client) DeleteMovedStorageVolume(ctx context.Context, pool, name string) error {
+	_, err := c.Query(ctx, http.MethodDelete, c.path(url.Values{"moved": {"1"}}, c.volumePath(pool, name)...), nil, "")
+	return err
+}
+
 // A receiveFunc starts the target's operation. from is empty in push mode.
 type receiveFunc func(ctx context.Context, mode string, from api.RemoteOperation) (*api.Operation, error)
 
 func (r RemoteCopy) run(ctx context.Context, path []string, send api.RemoteCopyPost, receive receiveFunc) error {
 	source := func(to *api.RemoteOperation) (*copySide, error) {
-		send.Migration, send.Target = true, to
+		send.Migration, send.Target, send.Intent = true, to, r.Intent
 		op, err := r.Source.begin(ctx, http.MethodPost, send, "", path...)
 		return watchSide(ctx, r.Source, op, err, nil)
 	}

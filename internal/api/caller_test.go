@@ -276,6 +276,8 @@ var mayCall = map[string]Callers{
 	"POST /internal/moves/checks":                   Member,
 	"POST /internal/moves/round":                    Member,
 	"POST /internal/replication/round":              Member,
+	"POST /internal/replication/keep":               Member,
+	"POST /internal/remote-copies/presumed-move":    Member,
 	"POST /internal/replication/scrub":              Member,
 	"POST /internal/replication/readiness":          Member,
 	"POST /internal/moves/switch":                   Member,

@@ -210,13 +210,23 @@ func (s *Server) instanceForget(c *call) (reply, error) {
 	return s.runTask("Deleting instance", s.cfg.Instances.PrepareForget(i, c.caller.requestor()), i)
 }
 
-// instanceDelete deletes an instance: DELETE /1.0/instances/NAME. force=true interrupts its exports.
+// instanceDelete deletes an instance: DELETE /1.0/instances/NAME. force=true interrupts its exports, and moved=true
+// ends a move to another cluster.
 func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
 	force, err := boolean(c, "force")
 	if err != nil {
 		return reply{}, err
 	}
-	task, err := s.cfg.Instances.PrepareDelete(i, force, c.caller.requestor())
+	moved, err := boolean(c, "moved")
+	if err != nil {
+		return reply{}, err
+	}
+	var task instances.Task
+	if moved || s.cfg.RemoteCopies.IsPresumedMoved(i.ID) {
+		task, err = s.cfg.RemoteCopies.PrepareDeleteInstance(i, c.caller.requestor())
+	} else {
+		task, err = s.cfg.Instances.PrepareDelete(i, force, c.caller.requestor())
+	}
 	if err != nil {
 		return reply{}, err
 	}

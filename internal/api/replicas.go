@@ -87,11 +87,12 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 	if err != nil {
 		return reply{}, err
 	}
+	resources := map[string][]string{"instances": {i.URL()}}
 	description, task := "Syncing replica", operations.Task(func(ctx context.Context, progress operations.Progress) error {
 		return s.cfg.Replication.Sync(ctx, i.ID, progress.Under(operations.TransferProgress))
 	})
 	if post.Action == api.ReplicaVerify {
-		description, task = "Verifying replica", s.verifyReplica(i.ID)
+		return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Verifying replica", resources, true, s.verifyReplica(i.ID)))
 	}
 	if post.Action == api.ReplicaSwitchOver {
 		if r.Holder == "" {
@@ -107,7 +108,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		}
 		c.caller.record.HasSteps()
 	}
-	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, description, map[string][]string{"instances": {i.URL()}}, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
 		err := task(ctx, op.Report)
 		if err == nil && post.Action == api.ReplicaSwitchOver {
 			s.cfg.Replication.AwaitReversal(ctx, i.ID)
@@ -116,11 +117,12 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 	}))
 }
 
-func (s *Server) verifyReplica(id string) operations.Task {
-	return func(ctx context.Context, progress operations.Progress) error {
-		difference, err := s.cfg.Replication.Verify(ctx, id, progress.Under(operations.TransferProgress))
-		if difference != "" {
-			progress("difference", difference)
+func (s *Server) verifyReplica(id string) func(context.Context, *operations.Op) error {
+	return func(ctx context.Context, op *operations.Op) error {
+		difference, err := s.cfg.Replication.Verify(ctx, id, operations.Progress(op.Report).Under(operations.TransferProgress))
+		view := s.cfg.Store.Local()
+		if r, ok := view.Replication(id); ok && difference != "" {
+			op.SetMetadata(map[string]any{"difference": difference, "advice": view.DifferenceAdvice(r)})
 		}
 		return err
 	}

@@ -324,6 +324,8 @@ func routeTable() []Route {
 		{"POST", replication.RoundPath, Member, longRunning, withBody((*Server).replicaRound)},
 		serve(replication.ReadinessEndpoint, anyMember, (*Server).replicaReadiness),
 		{"POST", replication.ScrubPath, Member, longRunning, withBody((*Server).replicaScrub)},
+		{"POST", replication.KeepPath, Member, longRunning, withBody((*Server).replicaKeep)},
+		serve(presumedMove, anyMember, (*Server).presumedMovePost),
 		serve(moves.CheckEndpoint, longRunning, (*Server).moveCheck),
 		serve(moves.CheckAllEndpoint, longRunning, (*Server).moveCheckAll),
 		{"POST", moves.RoundPath, Member, longRunning, withBody((*Server).moveRound)},

@@ -262,11 +262,18 @@ func (s *Server) volumePost(c *call) (reply, error) {
 	return created(api.StorageVolumeURL(at.Pool, post.Name, at.Project, location)), nil
 }
 
-// volumeDelete removes a volume: DELETE /1.0/storage-pools/NAME/volumes/custom/VOLUME.
+// volumeDelete removes a volume: DELETE /1.0/storage-pools/NAME/volumes/custom/VOLUME. moved=true ends a move to another cluster.
 func (s *Server) volumeDelete(c *call) (reply, error) {
 	at, err := s.volumeToChange(c)
 	if err != nil {
 		return reply{}, err
+	}
+	moved, err := boolean(c, "moved")
+	if err != nil {
+		return reply{}, err
+	}
+	if moved || s.isVolumePresumedMoved(c.Context(), at) {
+		return streamToHome((*Server).movedVolumeDelete)(s, c)
 	}
 	return empty, s.cfg.Entities.DeleteVolume(c.Context(), at, c.caller.requestor())
 }

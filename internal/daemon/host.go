@@ -34,6 +34,7 @@ import (
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/overlay"
 	"incusd/internal/workload/refill"
+	"incusd/internal/workload/remotecopy"
 	"incusd/internal/workload/replication"
 	"incusd/internal/workload/volumes"
 )
@@ -99,6 +100,7 @@ type Volumes interface {
 	replication.Storage
 	exports.Storage
 	refill.Storage
+	remotecopy.Storage
 }
 
 // Networks manages a host's bridges and overlays; *network.Manager implements it.

@@ -11,7 +11,7 @@ import (
 // commands maps each kind to its declaration. Every file that has commands declares them above their bodies.
 var commands = byKind(
 	addressCommands, admissionCommands, auditCommands, certificateCommands, claimCommands, clusterCommands,
-	configCommands, dataRecoveryCommands, divergedCommands, entityChangeCommands, entityCreateCommands,
+	configCommands, dataRecoveryCommands, divergedCommands, replicationKeepCommands, snapshotExpiryCommands, entityChangeCommands, entityCreateCommands,
 	entityReportCommands, failoverLeaseCommands, forwardCommands, groupCommands, imageAliasCommands, imageCommands,
 	imageReplaceCommands, instanceChangeCommands, instanceOwnerCommands, instanceRebuildCommands,
 	instanceRestoreCommands, invitationCommands, maintenanceCommands, memberCommands, moveBeginCommands,

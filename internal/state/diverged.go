@@ -26,20 +26,28 @@ const (
 	// DivergedUndone: the member's takeover was undone, and it removes the volumes that it has made of the replica.
 	// They have no writes of their own, and no user sees the row. Command version 4 introduced it.
 	DivergedUndone = "undone"
+	// DivergedCopying: the member copies its replica, and no user sees the row. "diverged.complete" makes the copy kept, whereas
+	// "diverged.settle" discards it. Command version 6 introduced it.
+	DivergedCopying = "copying"
 )
 
 // A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were never replicated.
+// With a Cause, it is a copy of a replica that had data which the owner lacked.
 // It is kept until a user recovers or discards it, even if the instance is deleted.
 type DivergedCopy struct {
 	// ID is also that of the renamed root volume, and of the instance that a recovery creates.
 	ID     string `json:"id"`
 	Member string `json:"member"`
 	Phase  string `json:"phase"`
+	// Cause is that of an api.DivergedCopy, and empty for a takeover. Checkpoint identifies the round that a restore has kept.
+	// Command version 6 introduced both.
+	Cause      string `json:"cause,omitempty"`
+	Checkpoint string `json:"checkpoint,omitempty"`
 	// Former is the instance before the promotion.
 	Former *Instance `json:"former"`
 	// Volumes has the root volume first.
 	Volumes []DivergedVolume `json:"volumes"`
-	// Since is when the promoted round was captured, and CreatedAt when it was promoted.
+	// Since is when the promoted round was captured, and CreatedAt when it was promoted. With a Cause, both are the time of the copy.
 	Since     time.Time `json:"since"`
 	CreatedAt time.Time `json:"created_at"`
 }
@@ -185,6 +193,10 @@ func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
 		next.Phase = DivergedKept
 		divergedTable.put(tx, &next)
 		tx.endTakeover(d)
+	case d.Phase == DivergedCopying:
+		next := *d
+		next.Phase = DivergedDiscarding
+		divergedTable.put(tx, &next)
 	default:
 		divergedTable.drop(tx, d)
 	}

@@ -191,6 +191,12 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 // only defined is deleted immediately. The result is an EntityResult.
 type EntityDelete struct {
 	ID string `json:"id"`
+	// Expect, if set, is View.TransferHash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
+	Expect string `json:"expect,omitempty"`
+}
+
+func (b *EntityDelete) requires() Feature {
+	return requiredIf(b.Expect != "", FeatureConditionalDelete)
 }
 
 func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
@@ -206,6 +212,9 @@ func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 		e.resetFailed()
 		entityTable.put(tx, e)
 		return tx.entityResult(e), nil
+	}
+	if b.Expect != "" && b.Expect != tx.view().TransferHash(e.ID) {
+		return nil, refuse(api.PreconditionFail)
 	}
 	if len(usersOf(tx.Txn, e)) > 0 && !e.Filling { // no container has had an incomplete volume
 		if e.Kind == EntityVolume {

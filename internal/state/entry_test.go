@@ -84,7 +84,7 @@ func samples() []sample {
 		CreatedAt: start, ExpiresAt: start, UploadedAt: start, LastUsedAt: start}
 	snapshots := []Snapshot{{
 		ID: "s1", Parent: "i1", Project: "p", Pool: "local", Name: "n", Phase: SnapshotCreated, Description: "d", Config: options,
-		CreatedAt: start, ExpiresAt: day, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Parts: []SnapshotPart{{"s2", "local", "data"}}, Instance: &InstanceSnapshot{
+		CreatedAt: start, ExpiresAt: day, ExpiryUnconfirmed: true, ScheduledPart: true, Size: 1, Run: start, CopiedFrom: "i0", ImportedFrom: []string{"i9"}, Startup: true, Parts: []SnapshotPart{{"s2", "local", "data"}}, Instance: &InstanceSnapshot{
 			Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"}, Devices: map[string]map[string]string{"d": options}, Image: "fp", LastUsedAt: start,
 		},
 	}}
@@ -142,7 +142,7 @@ func samples() []sample {
 		{KindEntityUpdate, 1, EntityUpdate{Leases: map[string][]string{"10:66:6a:00:00:01": {"10.0.0.2"}}, ID: "e1", Expect: "hash", Description: "text", Config: options, Members: map[string]map[string]string{"id1": options},
 			Hidden: map[string][]string{"id1": {Description, "user.c"}}, SharedParent: true}},
 		{KindEntityRename, 1, EntityRename{ID: "e1", Name: "br1"}},
-		{KindEntityDelete, 1, EntityDelete{ID: "e1"}},
+		{KindEntityDelete, 1, EntityDelete{ID: "e1", Expect: "hash"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true, Failed: true}},
 		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500, Translated: true}}},
 		{KindHostAddresses, 1, HostAddresses{MemberID: "id1", Addresses: []string{"192.0.2.1"}}},
@@ -233,7 +233,7 @@ func samples() []sample {
 				{Parent: "v1", Pool: "local", Devices: map[string]map[string]string{"d": options}, Snapshots: []string{"s1"}},
 			}},
 		}}}}},
-		{KindReplicaVerify, 1, ReplicaVerify{Instance: "i1", Epoch: 2, Outcome: VerifiedRepaired, Difference: "d"}},
+		{KindReplicaVerify, 1, ReplicaVerify{Instance: "i1", Epoch: 2, Outcome: VerifiedRepaired, Difference: "d", OnHolder: true}},
 		{KindReplicaClean, 1, ReplicaClean{Done: []ReplicaCleanup{{Member: "id2", Instance: "i1", Parent: "v1", Pool: "local", Checkpoints: true, Snapshots: []string{"s1"}}}}},
 		{KindReplicaPromote, 1, ReplicaPromote{Instance: "i1", Epoch: 2, PoolFailed: true}},
 		{KindReplicaReadiness, 1, ReplicaReadiness{Member: "id2", Obstacles: map[string]string{"i1": "full"}}},
@@ -242,6 +242,13 @@ func samples() []sample {
 		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3, Timeout: 6}, Problem: "no fence"}}}},
 		{KindReplicaActivate, 1, ReplicaActivate{ID: "i1", Generation: 2, Config: options}},
 		{KindDivergedSettle, 1, DivergedSettle{ID: "d1", Phase: DivergedPending}},
+		{KindDivergedBegin, 1, DivergedBegin{
+			ID: "d1", Member: "id2", Instance: "i1", Cause: api.DivergedByRestore, Checkpoint: "c1",
+			Volumes: []KeptVolume{{Parent: "i1", Snapshots: []DivergedSnapshot{{ID: "s1", Name: "snap0", CreatedAt: start}}}},
+		}},
+		{KindDivergedComplete, 1, DivergedComplete{ID: "d1"}},
+		{KindReplicaReview, 1, ReplicaReviewed{Instance: "i1", Epoch: 2, Member: "id2"}},
+		{KindSnapshotConfirm, 1, SnapshotConfirm{Recorded: []RecordedExpiry{{ID: "s1", ExpiresAt: start}}}},
 		{KindDivergedRecover, 1, DivergedRecover{ID: "d1", Name: "c"}},
 		{KindDivergedDiscard, 1, DivergedDiscard{ID: "d1"}},
 		{KindInstanceAssign, 1, InstanceAssign{ID: "i1", Generation: 2, MemberID: "id2"}},
@@ -260,7 +267,7 @@ func samples() []sample {
 		{KindBackupTag, 1, BackupTag{Project: "red", Tag: "t1"}},
 		{KindLineageAdd, 1, LineageAdd{Subject: "i2", Origin: "i1", BackupTime: start, Diverged: true}},
 		{KindRolloutStart, 1, RolloutStart{RolloutOrder: RolloutOrder{
-			ID: "r1", Action: api.RolloutUpgrade, Scheduled: true, Hold: true, AllowOutage: true, Ignore: []string{"lag"},
+			ID: "r1", Action: api.RolloutUpgrade, Scheduled: true, Hold: true, KillAfter: new(30), AllowOutage: true, Ignore: []string{"lag"},
 			Settle: time.Second, Timeout: time.Minute, Source: "id1", Backup: "/var/lib/incus/rollout/before-0.6.0.backup",
 			Packages: []api.RolloutPackage{
 				{ID: "p1", Version: "0.6.0", Architecture: "amd64", SHA256: "sum", Size: 1, InstalledSize: 2, StoreFormat: 6},
@@ -269,7 +276,7 @@ func samples() []sample {
 			HostErrors: map[string][]string{"id1": {"id_range"}}}},
 		{KindRolloutControl, 1, RolloutControl{Action: api.RolloutSkip, ID: "r1", Member: "id2", Ignore: []string{"lag"}}},
 		{KindRolloutReport, 1, RolloutReport{
-			ID: "r1", Attempt: 2, Outcome: StepFailed, Text: "the hook has failed", Hint: "fix it", Exited: []string{"i1"}, BootID: "b1",
+			ID: "r1", Attempt: 2, Outcome: StepFailed, Text: "the hook has failed", Hint: "fix it", Exited: []string{"i1"}, BootID: "b1", Killed: "c1",
 			Hook: &api.RolloutHook{Name: "reboot", ExitStatus: new(1), Output: "denied"},
 		}},
 		{KindMeshReport, 1, MeshReport{Keys: map[string]MeshKeys{"id1": {Key: "k1", Next: "k2"}}}},
@@ -301,8 +308,9 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange:    "-timeout",
-	KindInstanceCreate: "-attached", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-parts", KindInstanceRestore: "-volumes",
+	KindInstanceCreate: "-attached", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
+	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
 	KindBackupRepositoryUpdate: "-superseded", KindBackupRecord: "-volumes", KindBackupWindow: "-misfits", KindLineageAdd: "-time"}
 
@@ -337,6 +345,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case strings.HasPrefix(path, KindMemberActivate) && strings.HasSuffix(path, ".Failed"): // only a report sets it
 	case strings.HasSuffix(path, ".Forward.Reserved"): // commands ignore it
+	case strings.HasSuffix(path, ".scheduledPart"): // it is not encoded
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)
 	case v.Type() == reflect.TypeFor[time.Time]():

@@ -272,6 +272,7 @@ func (tx *transaction) emptyVolume(id string) (any, error) {
 		return nil, api.Errorf(api.Conflict, "The %s is being restored", p).WithHint("see incus operation list")
 	}
 	tx.dropCompleteSnapshots(id)
+	tx.reviewRefilled(id)
 	e := p.Volume.Clone()
 	e.Revision++
 	e.Members[p.MemberID] = EntityMember{Status: EntityPending}

@@ -43,6 +43,7 @@ func applyDataClaim(tx *transaction, b *DataClaim) (any, error) {
 		}
 	}
 	tx.dropCompleteSnapshots(p.ID)
+	tx.reviewRefilled(p.ID)
 	i, isInstance := instanceTable.get(tx.Txn, primary, p.ID)
 	if !isInstance {
 		return nil, nil

@@ -153,6 +153,9 @@ func (tx *readTx) draftMove(b *MoveBegin) (*Move, error) {
 	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
 	toHolder := isReplicated && (r.Holder == m.Target || tx.has(FeatureRoundsDuringMoves) && r.NextHolder == m.Target)
 	if toHolder {
+		if err := tx.checkReviewed(r, m.Target); err != nil {
+			return nil, err
+		}
 		if interval, _ := time.ParseDuration(expanded(tx.Txn, m.Change.Apply(p.Instance)).Config[ReplicationInterval]); interval <= 0 {
 			return nil, api.Errorf(api.BadRequest, "A move to the holder of the replica cannot end the replication").
 				WithHint("unset %s before the move, or keep it with -c %[1]s=%s", ReplicationInterval, r.Interval)

@@ -132,6 +132,12 @@ func applyClusterRecover(tx *transaction, b *ClusterRecover) (any, error) {
 	tx.revokeAll()
 	tx.forgetMoves()
 	tx.forgetReplicas(self.ID)
+	if tx.has(FeatureKeptReplicas) {
+		tx.reviewReplicas()
+	}
+	if tx.has(FeatureConfirmedExpiry) {
+		tx.doubtExpiries()
+	}
 	tx.forgetRollout("a quorum recovery", true)
 	tx.forgetBackupInventories()
 	for _, m := range membersIn(tx.Txn, MemberActive) {
@@ -278,6 +284,12 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	tx.pauseBackupRepositories(b.BackupTime)
 	tx.forgetBackupInventories()
 	m := firstMember(tx, b.Member)
+	if m.Has(FeatureKeptReplicas) {
+		tx.reviewReplicas()
+	}
+	if m.Has(FeatureConfirmedExpiry) {
+		tx.doubtExpiries()
+	}
 	if c.Enabled {
 		m.Name, m.Address = b.Name, b.Address
 	}

@@ -64,6 +64,8 @@ type Replication struct {
 	Protection Protection `json:"protection,omitzero"`
 	// Verification is about the replica on Holder. It is set from command version 4 on.
 	Verification ReplicaVerification `json:"verification,omitzero"`
+	// Review is set from command version 6 on.
+	Review ReplicaReview `json:"review,omitzero"`
 }
 
 // A ReplicatedVolume is a root or custom volume of which the owner and the holder may have checkpoints.
@@ -267,6 +269,9 @@ func applyReplicaAssign(tx *transaction, b *ReplicaAssign) (any, error) {
 
 // replaceHolder makes the holder delete its replica, and assigns another. r is a copy, which the caller stores.
 func (tx *transaction) replaceHolder(r *Replication, holder string) {
+	if r.Verification.Unkept { // the holder may have the only intact files, which become a former replica
+		r.openReview(r.Owner, holder)
+	}
 	for _, v := range r.Volumes {
 		if hasPool(tx.Txn, r.Owner, v.Pool) { // otherwise the holder may have the only copy
 			tx.releaseVolume(r, v, r.Holder, true)

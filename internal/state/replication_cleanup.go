@@ -55,7 +55,7 @@ func isCleaning(txn *memdb.Txn, r *Replication, member string) bool {
 
 // releaseVolume makes a member delete its checkpoints of a volume and, if asked, its copies of the volume's snapshots.
 func (tx *transaction) releaseVolume(r *Replication, v ReplicatedVolume, member string, withSnapshots bool) {
-	if r.Recovered {
+	if r.Recovered || r.AwaitsReview(member) {
 		return
 	}
 	c := ReplicaCleanup{Member: member, Instance: r.Instance, Parent: v.Parent, Pool: v.Pool, Checkpoints: true}

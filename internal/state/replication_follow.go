@@ -83,6 +83,7 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 		tx.followOwner(&r, i.MemberID)
 	}
 	tx.followTakeover(&r, i)
+	tx.followReview(old, &r, i)
 	if err := tx.followProtection(&r, i, all.Config, all.Devices, strict); err != nil {
 		return err
 	}
@@ -104,8 +105,12 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 // followOwner follows an instance to its member. If that was the holder, the roles are reversed.
 func (tx *transaction) followOwner(r *Replication, owner string) {
 	holder := r.Holder
-	if _, ok := activeMember(tx.Txn, r.Owner); owner == holder {
-		holder = keyIf(ok, r.Owner)
+	_, isMember := activeMember(tx.Txn, r.Owner)
+	if !isMember {
+		r.inheritReview(r.Owner, owner)
+	}
+	if owner == holder {
+		holder = keyIf(isMember, r.Owner)
 	} else if owner != r.Owner {
 		for _, v := range r.Volumes {
 			tx.releaseVolume(r, v, r.Owner, false)

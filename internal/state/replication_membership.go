@@ -133,6 +133,7 @@ func (tx *transaction) inheritReplicas(former, id string, created map[string]Ent
 			next.NextHolder = "" // it keeps what it has received
 			tx.setNextHolder(&next, id)
 		}
+		next.inheritReview(former, id)
 		replicationTable.put(tx, &next)
 	}
 	for _, c := range cleanupTable.list(tx.Txn, "member", former) {

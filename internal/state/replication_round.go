@@ -94,6 +94,9 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 			if round == nil {
 				continue
 			}
+			if r.Review.Open { // the round has replaced the earlier checkpoints
+				tx.completeReview(&next, r.Receiver())
+			}
 			next.Recovered = false
 			if r.NextHolder != "" {
 				tx.replaceHolder(&next, r.NextHolder)

@@ -66,12 +66,23 @@ func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
 		if d.AwaitsDecision() {
 			all = append(all, Problem{
 				Type: WarnDiverged, Member: d.Member, Project: d.Former.Project, Entity: d.ID, Severity: api.WarningModerate,
-				Message: fmt.Sprintf("%s: taken over at %s; member %s keeps a diverged copy with the unreplicated writes since %s; see incus replica diverged list",
-					d.Former.Name, d.CreatedAt.Format(time.DateTime+" MST"), v.MemberName(d.Member), d.Since.Format(time.DateTime+" MST")),
+				Message: d.Former.Name + ": " + v.describeDiverged(d) + "; see incus replica diverged list",
 			})
 		}
 	}
 	return all
+}
+
+func (v *View) describeDiverged(d *DivergedCopy) string {
+	const layout = time.DateTime + " MST"
+	event, content := "taken over", "the unreplicated writes since "+d.Since.Format(layout)
+	switch d.Cause {
+	case api.DivergedByRepair:
+		event, content = "its replica differed", "the replica's version of the files"
+	case api.DivergedByRestore:
+		event, content = "a replica was found", "that replica, which may be newer than the instance"
+	}
+	return fmt.Sprintf("%s at %s; member %s keeps a diverged copy with %s", event, d.CreatedAt.Format(layout), v.MemberName(d.Member), content)
 }
 
 // replicaProblem returns why an instance is not protected as configured; "" if it is.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"slices"
 	"time"
 
 	"incusd/api"
@@ -25,6 +26,10 @@ type ReplicaVerification struct {
 	Damaged bool `json:"damaged,omitempty"`
 	// Unreadable says that Difference names a file that the owner could not read.
 	Unreadable bool `json:"unreadable,omitempty"`
+	// OnHolder says that the holder has lost the files, or cannot read them. Unkept says that the replica may have the only intact
+	// ones, and has not been copied. Command version 6 introduced both.
+	OnHolder bool `json:"on_holder,omitempty"`
+	Unkept   bool `json:"unkept,omitempty"`
 }
 
 // Outcomes of a ReplicaVerify.
@@ -35,7 +40,7 @@ const (
 	VerifiedDamaged = "damaged"
 	// VerifiedRepaired: it had one, and is equal now.
 	VerifiedRepaired = "repaired"
-	// VerifiedSuspect: a move that has built on the replica has arrived with a difference.
+	// VerifiedSuspect: a scrub, or a move that has built on the replica, has found a difference, which cannot be repaired yet.
 	VerifiedSuspect = "suspect"
 	// VerifiedUnreadable: the owner cannot read its own data.
 	VerifiedUnreadable = "unreadable"
@@ -52,7 +57,10 @@ type ReplicaVerify struct {
 	Epoch      uint64 `json:"epoch"`
 	Outcome    string `json:"outcome"`
 	Difference string `json:"difference,omitempty"`
+	OnHolder   bool   `json:"on_holder,omitempty"`
 }
+
+func (b *ReplicaVerify) requires() Feature { return requiredIf(b.OnHolder, FeatureKeptReplicas) }
 
 func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)
@@ -66,6 +74,8 @@ func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 	v := &next.Verification
 	v.Difference = TruncateReason(b.Difference)
 	v.Unreadable = b.Outcome == VerifiedUnreadable
+	v.OnHolder = b.OnHolder
+	v.Unkept = tx.has(FeatureKeptReplicas) && !b.OnHolder && (b.Outcome == VerifiedSuspect || v.Unreadable)
 	switch b.Outcome {
 	case VerifiedEqual, VerifiedRepaired:
 		v.At = tx.now
@@ -107,8 +117,22 @@ func (v *View) differenceProblem(r *Replication) string {
 	if r.Verification.Difference == "" {
 		return ""
 	}
-	if r.Verification.Unreadable {
-		return "check the disks of " + v.MemberName(r.Owner) + "; the replica may be the only intact copy. " + r.Verification.Difference
+	return v.DifferenceAdvice(r) + ". " + r.Verification.Difference
+}
+
+// DifferenceAdvice names the members whose disks may have caused the difference of a replica, and where its other version is.
+func (v *View) DifferenceAdvice(r *Replication) string {
+	owner, holder := v.MemberName(r.Owner), v.MemberName(r.Holder)
+	isKept := func(d *DivergedCopy) bool {
+		return d.Former.ID == r.Instance && d.Cause == api.DivergedByRepair && d.AwaitsDecision()
 	}
-	return "check the disks of " + v.MemberName(r.Holder) + ", and the repair in incus replica list. " + r.Verification.Difference
+	switch {
+	case r.Verification.Unreadable:
+		return "check the disks of " + owner + "; the replica may be the only intact copy"
+	case r.Verification.OnHolder:
+		return "check the disks of " + holder
+	case slices.ContainsFunc(v.DivergedCopiesOn(r.Holder), isKept):
+		return "check the disks of " + owner + " and " + holder + "; the version of " + holder + " is in incus replica diverged list"
+	}
+	return "check the disks of " + owner + " and " + holder
 }

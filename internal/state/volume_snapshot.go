@@ -42,6 +42,8 @@ type Snapshot struct {
 	CreatedAt time.Time         `json:"created_at"`
 	// ExpiresAt is zero for never.
 	ExpiresAt time.Time `json:"expires_at,omitzero"`
+	// ExpiryUnconfirmed suspends the expiry after a restore; see SnapshotConfirm. Command version 6 introduced it.
+	ExpiryUnconfirmed bool `json:"expiry_unconfirmed,omitempty"`
 	// Size is what the snapshot counts towards the project's disk limits: the size of its parent, in bytes; 0 if it had none.
 	Size int64 `json:"size,omitempty"`
 	// Run is the time of the scheduled run that took the snapshot; zero for all others.
@@ -106,7 +108,7 @@ var snapshotTable = &table[Snapshot]{
 		}},
 		{name: "age", key: func(s *Snapshot) string { return s.Parent + separator + orderedTime(s.CreatedAt) + s.ID }},
 		{name: "expiry", key: func(s *Snapshot) string {
-			return keyIf(s.Phase == SnapshotCreated && !s.ExpiresAt.IsZero(), orderedTime(s.ExpiresAt)+s.ID)
+			return keyIf(s.Phase == SnapshotCreated && !s.ExpiresAt.IsZero() && !s.ExpiryUnconfirmed, orderedTime(s.ExpiresAt)+s.ID)
 		}},
 		{name: "unsettled", key: func(s *Snapshot) string { return keyIf(s.Phase != SnapshotCreated, s.Parent+separator+s.ID) }},
 	},

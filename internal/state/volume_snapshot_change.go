@@ -134,6 +134,7 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 			return nil, badRequest("Snapshot %.80q does not fit %s", s.Name, p)
 		}
 		s.Run, s.ScheduledPart = time.Time{}, false
+		s.ExpiryUnconfirmed = false
 		s.Size = adoptedSize(p, s.Size)
 		if s.CreatedAt.IsZero() {
 			s.CreatedAt = tx.now
@@ -362,6 +363,7 @@ func applySnapshotUpdate(tx *transaction, b *SnapshotUpdate) (any, error) {
 		}
 	}
 	s.Description = b.Description
+	s.ExpiryUnconfirmed = s.ExpiryUnconfirmed && s.ExpiresAt.Equal(b.ExpiresAt)
 	s.ExpiresAt = tx.storedExpiry(b.ExpiresAt)
 	snapshotTable.put(tx, s)
 	tx.expirePartsWith(s)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"incusd/api"
+	incusclient "incusd/client"
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
 	"incusd/test/internal/servers"
@@ -85,7 +87,43 @@ func TestIncusClientCopiesAndMovesBetweenOurServers(t *testing.T) {
 	}
 	near.mustRun("start c")
 	near.expect("incus move c far:moved", "1 Unable to perform live container migration")
+	near.mustRun("config set c security.protection.delete=true")
+	near.expect("incus move c far:moved --stateless", "1 delete protection")
+	near.mustRun("config unset c security.protection.delete")
 	near.mustRun("move c far:moved --stateless\nlist far: -c ns -f csv => moved,RUNNING")
+}
+
+// The client's move is a copy and a deletion, between which this test accesses the files.
+//
+//test:long
+func TestWriteDuringAMoveOfIncusClientKeepsTheSource(t *testing.T) {
+	servers.NeedContainers(t)
+	client, image := servers.IncusClientDir(t)+"/incus", servers.TinyImage(t)
+	near, first := startOurs(t, client)
+	far, second := startOurs(t, client)
+	near.serve(image, first.Address)
+	far.serve(image, second.Address)
+	near.addRemote(far)
+	near.mustRun("storage volume copy p/v far:p/v2\nstorage volume snapshot create p v late")
+	near.expect("incus storage volume delete p v", "1 snapshotted")
+
+	from, to := incusclient.Unix(first.Dir+"/unix.socket", incusclient.Options{}), incusclient.Unix(second.Dir+"/unix.socket", incusclient.Options{})
+	send := func() {
+		t.Helper()
+		c, _, err := from.Instance(t.Context(), "c")
+		if err == nil {
+			err = incusclient.RemoteCopy{Source: from, Target: to}.Instance(t.Context(), "c", api.InstancesPost{Name: "moved", InstancePut: c.InstancePut})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	send()
+	near.mustRun("file push " + client + " c/root/late")
+	near.expect("incus delete c", "1 has files that were changed")
+	near.mustRun("delete far:moved")
+	send()
+	near.mustRun("file pull c/root/late - => exec\ndelete c")
 }
 
 //test:long

@@ -121,7 +121,7 @@ func TestVerifyRepairsEveryVolumeOfAReplica(t *testing.T) {
 			!strings.Contains(r.Difference, `"/rootfs/marker" has other content. The copy of data`) {
 			t.Fatalf("after the repair: %+v", r)
 		}
-		c.awaitDifferenceWarning("check the disks of m3")
+		c.awaitDifferenceWarning("check the disks of m2 and m3")
 		fixture.Must(t, c.post(m1, api.ReplicaVerify))
 		c.awaitDifferenceWarning("")
 
@@ -131,6 +131,10 @@ func TestVerifyRepairsEveryVolumeOfAReplica(t *testing.T) {
 		if _, err := os.Stat(snapshot); err != nil || c.replica().Difference != "The copy of c1/before is missing" {
 			t.Fatalf("after the loss of a snapshot: %v, %+v", err, c.replica())
 		}
+
+		c.awaitDifferenceWarning("check the disks of m3.")
+		c.requireKept(api.DivergedByRepair) // only the first repair had anything to keep
+		fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/diverged-copies/"+c.diverged()[0].ID, nil))
 
 		fixture.Must(t, c.post(m1, api.ReplicaSwitchOver))
 		c.requireData("c1", "first")

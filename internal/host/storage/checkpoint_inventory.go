@@ -43,3 +43,32 @@ func (m *Manager) LatestCheckpoints(ctx context.Context, p Pool, prefix string) 
 	}
 	return all, err
 }
+
+// A Chain describes the checkpoints of a chain on this host.
+type Chain struct {
+	// Latest is the ID of the latest snapshot among them; "" if the pool has none.
+	Latest string
+	// Known has the IDs of all, including those of which a sender has only the index. Round is their highest number.
+	Known []string
+	Round uint64
+}
+
+// ReadChain lists the checkpoints of a chain.
+func (m *Manager) ReadChain(ctx context.Context, p Pool, chain string) (found Chain, err error) {
+	err = m.usePool(ctx, p, func(d driver) error {
+		snapshots, err := listCheckpoints(ctx, d, p, chain)
+		if err != nil {
+			return err
+		}
+		if len(snapshots) > 0 {
+			found.Latest = snapshots[len(snapshots)-1].id(chain)
+		}
+		indexes, err := m.listIndexes(p, chain)
+		for _, c := range slices.Concat(snapshots, indexes) {
+			found.Known = append(found.Known, c.id(chain))
+			found.Round = max(found.Round, c.round())
+		}
+		return err
+	})
+	return found, err
+}

@@ -27,14 +27,16 @@ type Verification struct {
 	Increments bool
 	// SnapshotsOnly leaves out the volume itself, which is in use and not frozen.
 	SnapshotsOnly bool
-	// Repair sends such a snapshot again if it differs. After a volume has differed, the next round sends it without building on
-	// any checkpoint.
+	// Repair makes the round after a difference replace the receiver's version. It sends such a snapshot again, and a volume without
+	// building on any checkpoint.
 	Repair bool
 
 	sources map[string]*verifiedSource // by volumeLockKey
 	// differences has the message of each state that has differed.
 	differences []string
 	recurring   bool
+	// disputed has the states of which either end may have the intact version.
+	disputed []stateRef
 }
 
 // A verifiedSource is what a Verification knows about the copies of one Source.
@@ -94,6 +96,17 @@ func (v *Verification) Difference() error {
 	return api.Errorf(api.CopyDiffers, "%s", strings.Join(v.differences, ". "))
 }
 
+// Disputed reports whether the receiver may have the intact version of any difference, and returns the IDs of such snapshots. It
+// has not if its files are missing or unreadable.
+func (v *Verification) Disputed() (snapshots []string, disputed bool) {
+	for _, state := range v.disputed {
+		if state.Snapshot != "" {
+			snapshots = append(snapshots, state.Snapshot)
+		}
+	}
+	return snapshots, len(v.disputed) > 0
+}
+
 func (v *Verification) record(difference *api.Error) {
 	if len(v.differences) < compare.MaxDifferences && !slices.Contains(v.differences, difference.Message) {
 		v.differences = append(v.differences, difference.Message)
@@ -133,10 +146,7 @@ func (s *sender) hasSnapshot(ctx context.Context, o *outgoing, snapshot NamedSna
 			return true, nil
 		}
 		err = s.verify(ctx, o, v, state)
-		if err != nil && !(s.Verify.Repair && errors.Is(err, api.CopyDiffers)) {
-			return false, err
-		}
-		equal = err == nil
+		return err == nil, err
 	}
 	if equal {
 		return true, nil
@@ -321,6 +331,10 @@ func (s *sender) recordComparison(o *outgoing, state stateRef, result compare.Re
 	}
 	if state.Snapshot == "" {
 		s.distrustCheckpoints(o)
+	}
+	isReadable := func(d compare.Difference) bool { return !d.IsUnreadable() }
+	if len(result.Differences) == compare.MaxDifferences || slices.ContainsFunc(result.Differences, isReadable) {
+		s.Verify.disputed = append(s.Verify.disputed, state)
 	}
 	err := errDiffers(s.name, result.Differences)
 	s.Verify.record(err)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/host/storage/compare"
 )
 
 // MountVolume mounts a volume, unless it is mounted, and returns its directory. The volume stays mounted until it is
@@ -31,6 +32,21 @@ func mountExisting(ctx context.Context, d VolumeDriver, p Pool, v Volume) (strin
 		return "", err
 	}
 	return d.MountVolume(ctx, p, v)
+}
+
+// Stamp returns a number that changes with any file of a volume, without reading their content. It is 0 for a block volume.
+func (m *Manager) Stamp(ctx context.Context, p Pool, v Volume) (stamp uint64, err error) {
+	if err := v.validate(); err != nil || v.isBlock() {
+		return 0, err
+	}
+	err = m.usePool(ctx, p, func(d driver) error {
+		path, err := m.openContent(ctx, d, p, v)
+		if err == nil {
+			stamp, err = compare.Stamp(ctx, compare.Tree{Path: path})
+		}
+		return err
+	})
+	return stamp, err
 }
 
 // requireVolume fails with api.NotFound if a volume is missing. The caller holds the volume's lock.

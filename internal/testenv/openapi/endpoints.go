@@ -20,6 +20,7 @@ var (
 	imageSecret = query("secret", "string", "Download secret, which gives an untrusted client access to a private image.")
 	filePath    = query("path", "string", "Absolute path in the instance or volume.").required()
 	templateArg = query("path", "string", "Name of the template.")
+	moved       = query("moved", "boolean", "Fail if it has changed since its transfer to another cluster began.")
 	location    = header("Location", "string", "URL of the object.").required()
 )
 
@@ -214,7 +215,7 @@ func storageEndpoints() map[string]endpoint {
 		"PUT " + volume:                    describe("Replace a storage volume's settings", note("With `restore`, the content is restored from the snapshot of that name."), project, target, edits[api.StorageVolumePut]()),
 		"PATCH " + volume:                  describe("Update a storage volume", project, target, edits[api.StorageVolumePut]()),
 		"POST " + volume:                   describe("Rename or move a storage volume, or send it to another cluster", project, target, accepts[api.StorageVolumePost](), accepts[api.RemoteCopyPost](), created, async),
-		"DELETE " + volume:                 describe("Delete a storage volume", project, target, done),
+		"DELETE " + volume:                 describe("Delete a storage volume", project, target, moved, done),
 		"GET " + volume + "/state":         describe("Get a storage volume's usage", project, target, returns[api.StorageVolumeState]()),
 
 		"GET " + volume + "/snapshots":  describe("List a storage volume's snapshots", project, target, list[api.StorageVolumeSnapshot]()),
@@ -423,7 +424,7 @@ func instanceEndpoints() map[string]endpoint {
 		"PUT " + one:                describe("Replace an instance's settings, or restore a snapshot", project, ifMatch, accepts[api.InstancePut](), async),
 		"PATCH " + one:              describe("Update an instance", project, edits[api.InstancePut]()),
 		"POST " + one:               describe("Rename or move an instance, or send it to another cluster", project, query("target", "string", "Member or @group to move the instance to."), accepts[api.InstancePost](), accepts[api.RemoteCopyPost](), async),
-		"DELETE " + one:             describe("Delete an instance", project, query("force", "boolean", "Interrupt the instance's exports."), async),
+		"DELETE " + one:             describe("Delete an instance", project, query("force", "boolean", "Interrupt the instance's exports."), moved, async),
 		"DELETE " + one + "/record": describe("Drop an instance's record, and leave its root volume", project, async),
 		"POST " + one + "/rebuild":  describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),
 		"POST " + one + "/update":   describe("Update an application container's image", project, accepts[api.InstanceUpdatePost](), async),

@@ -44,8 +44,10 @@ type poolRecords struct {
 	// wanted has the records that should be there, by key.
 	wanted map[string]*entry
 	// known has the keys of all volumes with a row.
-	known     map[string]bool
-	lastError string
+	known map[string]bool
+	// unconfirmed has the IDs of the snapshots for confirmExpiries.
+	unconfirmed []string
+	lastError   string
 }
 
 func newWriter(s *Service, member string) *writer { return &writer{Service: s, member: member} }
@@ -74,6 +76,7 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 			p, newPool = &poolRecords{}, true
 		}
 		p.pool, p.wanted, p.known = pool, map[string]*entry{}, map[string]bool{}
+		p.unconfirmed = nil
 		pools[pool.Name] = p
 		addMoving(p.known, view, w.member, pool.Name)
 		addReplicas(p.known, view, w.member, pool.Name)
@@ -81,6 +84,11 @@ func (w *writer) plan(view *state.View) (newPool bool) {
 	}
 	addSnapshots := func(parent string) {
 		for _, row := range view.AllSnapshots(parent) {
+			if p := pools[row.Pool]; p != nil && row.ExpiryUnconfirmed {
+				p.known[snapshotKey(row.ID)] = true
+				p.unconfirmed = append(p.unconfirmed, row.ID)
+				continue
+			}
 			add(row.ID, []any{row}, func() *record { return recordOfSnapshot(row) })
 		}
 	}
@@ -160,7 +168,7 @@ func (w *writer) flushPool(ctx context.Context, p *poolRecords, verify bool) err
 			}
 		}
 	}
-	return errors.Join(writeErr, w.prune(ctx, p)) // pruning may free the space that the write needs
+	return errors.Join(writeErr, w.prune(ctx, p), w.confirmExpiries(ctx, p)) // pruning may free the space that the write needs
 }
 
 // load updates stored from the disk. It reads only the records that it has not seen yet.

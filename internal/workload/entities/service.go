@@ -160,7 +160,12 @@ func hiddenKeys(row *state.Entity, member, description string, global map[string
 
 // remove deletes an entity everywhere.
 func (s *Service) remove(ctx context.Context, row *state.Entity, by *api.EventRequestor) error {
-	next, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID}, by)
+	return s.removeIf(ctx, row, "", by)
+}
+
+// removeIf is remove with state.EntityDelete.Expect.
+func (s *Service) removeIf(ctx context.Context, row *state.Entity, expect string, by *api.EventRequestor) error {
+	next, err := s.propose(ctx, state.KindEntityDelete, state.EntityDelete{ID: row.ID, Expect: expect}, by)
 	if err != nil {
 		return explainInUse(row, err)
 	}

@@ -164,6 +164,15 @@ func (s *Service) DeleteVolume(ctx context.Context, at VolumeAt, by *api.EventRe
 	return s.remove(ctx, row, by)
 }
 
+// DeleteUnchangedVolume removes a custom volume. It fails with api.PreconditionFail if the settings or snapshots are no longer those
+// in view, provided that all members can check that.
+func (s *Service) DeleteUnchangedVolume(ctx context.Context, view *state.View, row *state.Entity, by *api.EventRequestor) error {
+	if !view.Has(state.FeatureConditionalDelete) {
+		return s.remove(ctx, row, by)
+	}
+	return s.removeIf(ctx, row, view.TransferHash(row.ID), by)
+}
+
 // volume returns the rows of a volume and of its pool.
 func (s *Service) volume(ctx context.Context, at VolumeAt) (*raftstore.View, *state.Entity, *state.Entity, error) {
 	view, err := s.env.Store.Read(ctx)

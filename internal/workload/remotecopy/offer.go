@@ -20,6 +20,8 @@ type offer struct {
 
 	Instance          *api.Instance          `json:"instance,omitempty"`
 	InstanceSnapshots []api.InstanceSnapshot `json:"instance_snapshots,omitempty"`
+	// Protected says that the instance must not be deleted, and that the client has not declared the transfer a copy.
+	Protected bool `json:"protected,omitempty"`
 
 	ContentType     string                      `json:"content_type,omitempty"`
 	VolumeSnapshots []api.StorageVolumeSnapshot `json:"volume_snapshots,omitempty"`

@@ -9,6 +9,7 @@
 //   - The peer is untrusted. Its offer passes the checks of an imported archive before anything is recorded.
 //   - Nothing is locked or recorded before the peer has greeted.
 //   - The source is only read. The services that record the copy delete the remains of a failure or a crash.
+//   - The deletion that ends a move fails if the source has changed since the transfer began; see move.go.
 //   - A side succeeds only when the copy is on disk, and both sides have released their locks. A client may therefore act on
 //     the first result that it sees, as Incus's does.
 package remotecopy
@@ -29,9 +30,10 @@ import (
 	"incusd/internal/workload/volumes"
 )
 
-// Storage receives volumes into this member's pools; *storage.Manager implements it.
+// Storage receives volumes into this member's pools, and detects their changes; *storage.Manager implements it.
 type Storage interface {
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
+	Stamp(ctx context.Context, p storage.Pool, v storage.Volume) (uint64, error)
 }
 
 // Config has the dependencies of a Service. All are required.
@@ -47,8 +49,9 @@ type Config struct {
 
 // A Service prepares this member's side of copies between clusters. Its Prepare methods refuse at once what they can.
 type Service struct {
-	cfg    Config
-	copies *allowance.Pool
+	cfg        Config
+	copies     *allowance.Pool
+	departures departures
 }
 
 // New returns a Service.

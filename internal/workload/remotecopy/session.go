@@ -43,6 +43,8 @@ type message struct {
 	Offer *offer `json:"offer,omitempty"`
 	// Committed is the target's only message: the copy is complete and on disk.
 	Committed bool `json:"committed,omitempty"`
+	// Moved accompanies Committed if the copy has taken the identity of the source.
+	Moved bool `json:"moved,omitempty"`
 	// Error ends the dialogue.
 	Error *api.Error `json:"error,omitempty"`
 }
@@ -135,6 +137,10 @@ type session struct {
 	reported                   sync.Once
 	// failedFirst is set by fail.
 	failedFirst bool
+	// moved is message.Moved. The source may read it once committed is closed.
+	moved bool
+	// onCommit, if set, is called on the source before either side succeeds.
+	onCommit func(moved bool)
 }
 
 func (s *session) peer() string {
@@ -269,6 +275,9 @@ func (s *session) handleMessage(data []byte) error {
 	case m.Error != nil:
 		return s.peerError(m.Error)
 	case m.Committed && !wait.IsClosed(s.committed):
+		if s.own.Role == roleSource {
+			s.moved = m.Moved
+		}
 		close(s.committed)
 	case m.Offer != nil && len(s.offers) == 0:
 		s.offers <- m.Offer
@@ -295,7 +304,7 @@ func (s *session) awaitOffer(ctx context.Context) (*offer, error) {
 func (s *session) finish(ctx context.Context, err error) error {
 	switch {
 	case err == nil && s.own.Role == roleTarget:
-		_ = s.send(message{Committed: true}) // the copy exists even if the source does not learn of it
+		_ = s.send(message{Committed: true, Moved: s.moved}) // the copy exists even if the source does not learn of it
 		linger(s.closed)
 		return nil
 	case err == nil:
@@ -324,6 +333,9 @@ func (s *session) awaitCommit(ctx context.Context) error {
 	case <-time.After(commitTimeout):
 	}
 	if wait.IsClosed(s.committed) {
+		if s.onCommit != nil {
+			s.onCommit(s.moved)
+		}
 		return nil
 	}
 	return api.Errorf(api.OutcomeUnknown, "The target server did not confirm the copy within %s", commitTimeout)

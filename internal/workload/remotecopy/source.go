@@ -19,6 +19,13 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 		return Task{}, api.Errorf(api.NotImplemented, "Unable to perform live container migration: it is not supported. Stop the container, or use --stateless").
 			WithHint("with --stateless, the files of the running container are copied")
 	}
+	intent, err := intentOf(post, snap)
+	if err != nil {
+		return Task{}, err
+	}
+	if (intent == api.IntentMove || intent == "" && post.Verify) && view.PermitDelete(i) != nil {
+		return Task{}, errProtected().WithHint("unset it first: incus config set %s security.protection.delete=false", i.Name)
+	}
 	withSnapshots := snap == nil && !post.InstanceOnly
 	return s.task(view, i.Project, roleSource, api.InstanceContainer, func(ctx context.Context, session *session) error {
 		defer s.cfg.Snapshots.Pin(i.ID)()
@@ -30,7 +37,10 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 		if !ok {
 			return api.Errorf(api.NotFound, "Instance not found")
 		}
-		if err := session.send(message{Offer: offerInstance(view.View, row, snap, withSnapshots)}); err != nil {
+		s.watchSource(ctx, session, view.View, i.ID, intent, post.Verify)
+		o := offerInstance(view.View, row, snap, withSnapshots)
+		o.Protected = intent == "" && view.PermitDelete(row) != nil
+		if err := session.send(message{Offer: o}); err != nil {
 			return err
 		}
 		req := transferconn.CopyRequest{Snapshot: idOf(snap), AllowInconsistent: post.AllowInconsistent, Verify: post.Verify}
@@ -63,6 +73,13 @@ func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *s
 	if err := requireUpgraded(view); err != nil {
 		return Task{}, err
 	}
+	intent, err := intentOf(post, snap)
+	if err != nil {
+		return Task{}, err
+	}
+	if intent == "" && len(view.UsedBy(row)) > 0 { // it could not be deleted
+		intent = api.IntentCopy
+	}
 	withSnapshots := snap == nil && !post.VolumeOnly
 	return s.task(view, row.Project, roleSource, api.VolumeCustom, func(ctx context.Context, session *session) error {
 		defer s.cfg.Snapshots.Pin(row.ID)()
@@ -70,6 +87,7 @@ func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *s
 		if err != nil {
 			return err
 		}
+		s.watchSource(ctx, session, view.View, row.ID, intent, true)
 		o := &offer{ID: row.ID, ContentType: row.Type}
 		if withSnapshots {
 			for _, snap := range view.Snapshots(row.ID) {
@@ -82,6 +100,17 @@ func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *s
 		}
 		return s.cfg.Volumes.Serve(ctx, session.data, row.ID, idOf(snap), withSnapshots, session.progress)
 	}), nil
+}
+
+// intentOf returns the validated intent of a request. A snapshot is always copied.
+func intentOf(post api.RemoteCopyPost, snap *state.Snapshot) (string, error) {
+	switch {
+	case post.Intent != "" && post.Intent != api.IntentCopy && post.Intent != api.IntentMove:
+		return "", api.Errorf(api.BadRequest, "Invalid intent %.40q", post.Intent).WithHint("use copy or move")
+	case snap != nil:
+		return api.IntentCopy, nil
+	}
+	return post.Intent, nil
 }
 
 func idOf(snap *state.Snapshot) string {

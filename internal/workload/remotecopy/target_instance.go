@@ -87,6 +87,9 @@ func (r instanceReceiver) create(ctx context.Context, session *session) error {
 	if err != nil {
 		return err
 	}
+	if err := session.recognizeMove(o, r.post); err != nil {
+		return err
+	}
 	plan, err := r.draft(ctx, view, o)
 	if err != nil {
 		return err

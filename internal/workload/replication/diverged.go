@@ -54,6 +54,8 @@ func (s *Service) settleDiverged(ctx context.Context, id string) error {
 		return s.decideTakeover(ctx, view.View, r, d)
 	}
 	switch d.Phase {
+	case state.DivergedCopying:
+		return s.abandonCopy(ctx, d)
 	case state.DivergedPending:
 		err = s.setAside(ctx, view.View, d)
 	case state.DivergedUndone:

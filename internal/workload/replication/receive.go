@@ -83,6 +83,10 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	return nil
 }
 
+func errOutdated() error {
+	return api.Errorf(api.Conflict, "The replication has changed during the round").WithHint("try again")
+}
+
 // incoming checks a round against a linearizable read.
 func (s *Service) incoming(ctx context.Context, call RoundCall) (*state.Replication, storage.Incoming, error) {
 	in := storage.Incoming{Checkpoint: true}
@@ -90,10 +94,9 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (*state.Replicat
 	if err != nil {
 		return nil, in, err
 	}
-	outdated := api.Errorf(api.Conflict, "The replication has changed during the round").WithHint("try again")
 	r, ok := view.Replication(call.Instance)
 	if !ok || r.Epoch != call.Epoch || r.Receiver() != s.cfg.Store.ID() || call.Content == nil {
-		return nil, in, outdated
+		return nil, in, errOutdated()
 	}
 	if err := view.CheckRound(r); err != nil {
 		return nil, in, err
@@ -102,7 +105,7 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (*state.Replicat
 		target := storage.Target{Chain: state.ReplicaChain(r.Instance, v.Parent), Snapshots: map[string]string{}}
 		target.Volume, ok = volumeOf(view.View, v.Parent)
 		if !ok || !r.Covers(v.Parent, v.Pool) {
-			return nil, in, outdated
+			return nil, in, errOutdated()
 		}
 		if target.Pool, err = s.cfg.Pool(v.Pool); err != nil {
 			return nil, in, err

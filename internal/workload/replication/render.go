@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"time"
 
 	"incusd/api"
@@ -40,7 +41,7 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 func RenderDiverged(view *state.View, d *state.DivergedCopy) api.DivergedCopy {
 	shown := api.DivergedCopy{
 		ID: d.ID, Instance: d.Former.Name, Project: d.Former.Project, Location: view.MemberName(d.Member), Available: d.Phase == state.DivergedKept,
-		Volumes: []string{}, DivergedAt: d.Since, CreatedAt: d.CreatedAt,
+		Cause: cmp.Or(d.Cause, api.DivergedByTakeover), Volumes: []string{}, DivergedAt: d.Since, CreatedAt: d.CreatedAt,
 	}
 	for _, v := range d.Volumes[1:] {
 		shown.Volumes = append(shown.Volumes, v.From.Name)

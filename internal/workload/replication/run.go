@@ -67,6 +67,9 @@ func (c *scheduler) scanReplications(ctx context.Context, view *state.View) {
 		if r.Owner != member {
 			continue
 		}
+		if mayReview(view, r) {
+			c.wantStep(ctx, "review", r.Instance, func(ctx context.Context) error { return c.review(ctx, r.Instance) })
+		}
 		containerRan[r.Instance] = c.containerRan[r.Instance]
 		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); c.isReviewDue(view, r, a) {
 			assign = append(assign, a)

@@ -237,6 +237,9 @@ func (s *Service) send(ctx context.Context, id string, verify *storage.Verificat
 	if err != nil {
 		return nil, out, result, err
 	}
+	if err := s.protectNewerReplicas(ctx, view, r); err != nil {
+		return r, out, result, err
+	}
 	i, _ := view.Instance(id)
 	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i), Memory: s.instances.MemoryUsage(id)}
 	if out, err = s.outgoing(view, call); err != nil {
@@ -257,9 +260,9 @@ func ErrHolderOffline(name string) error {
 		WithHint("start that member. While the owner is online, another takes its place if one can; see incus replica list")
 }
 
-// dial opens a round or a scrub. The context of the request is cancelled only if it takes too long, so that the
+// dial opens a round, a scrub or a KeepCall. The context of the request is cancelled only if it takes too long, so that the
 // connection outlives it.
-func (s *Service) dial(ctx context.Context, holder *state.Member, path string, call RoundCall) (io.ReadWriteCloser, error) {
+func (s *Service) dial(ctx context.Context, holder *state.Member, path string, call any) (io.ReadWriteCloser, error) {
 	bounded, cancel := context.WithCancelCause(ctx)
 	defer time.AfterFunc(dialTimeout, func() { cancel(context.DeadlineExceeded) }).Stop()
 	conn, err := transferconn.Dial(bounded, s.cfg.Peer(holder), holder, path, call)

@@ -25,6 +25,9 @@ type Storage interface {
 	Scrub(ctx context.Context, conn io.ReadWriteCloser, scrub storage.Scrub) (complete bool, err error)
 	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error
 	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
+	ReadChain(ctx context.Context, p storage.Pool, chain string) (storage.Chain, error)
+	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
+	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error
 	CheckSpace(ctx context.Context, p storage.Pool) error
 	HasVolume(ctx context.Context, p storage.Pool, v storage.Volume) (bool, error)
@@ -68,6 +71,7 @@ const (
 	PointCommitted   = "replica.committed"   // on the holder: the older checkpoints still exist
 	PointSent        = "replica.sent"        // on the owner: it has seen the commit, and its older checkpoints still exist
 	PointDamaged     = "replica.damaged"     // on the owner: a difference is recorded, and not repaired
+	PointKept        = "replica.kept"        // on the holder: one more volume of a diverged copy exists
 	PointActivated   = "replica.activated"   // on the new owner: one more volume exists
 	PointRenamed     = "replica.renamed"     // on the new owner: one more custom volume has its name
 	PointSetAside    = "replica.set-aside"   // on the former owner: one more volume has been renamed
@@ -103,6 +107,7 @@ type Service struct {
 	instances Instances
 	wake      controller.Signal
 	freezes   freezes
+	started   time.Time
 	// Each channel has one element for each round of its class in progress.
 	rounds, firstRounds, restrictedRounds *lock.Slots
 	// scrubs has an element while a verification runs in the background.
@@ -127,6 +132,7 @@ func New(replicas *Replicas, instances Instances) *Service {
 	return &Service{
 		Replicas:         replicas,
 		instances:        instances,
+		started:          replicas.cfg.Now(),
 		wake:             controller.NewSignal(),
 		rounds:           lock.NewSlots(maxRounds),
 		firstRounds:      lock.NewSlots(maxFirstRounds),

@@ -14,7 +14,8 @@ import (
 
 // A verification has two stages. A scrub of each volume reads the holder's checkpoint and snapshots, while the rounds continue.
 // A verifying round follows only if the scrub has found a difference, which the round repairs, or if the owner has no checkpoint
-// of its own to compare with. That round reads only what the scrub could not confirm.
+// of its own to compare with. That round reads only what the scrub could not confirm. Either member may have the damaged files,
+// so the holder keeps its version as a diverged copy before any round that repairs.
 
 // ScrubPath is where an owner posts a RoundCall with one volume, for Service.ReceiveScrub.
 const ScrubPath = "/internal/replication/scrub"
@@ -22,8 +23,8 @@ const ScrubPath = "/internal/replication/scrub"
 const (
 	// verifyRetryDelay is the delay after a scheduled verification has ended without an outcome.
 	verifyRetryDelay = 10 * time.Minute
-	// repairRetryDelay is the delay after a full transfer has not repaired a difference, or the owner could not read
-	// its data. Another attempt is unlikely to succeed.
+	// repairRetryDelay is the delay after a full transfer has not repaired a difference, the holder could not keep its version,
+	// or the owner could not read its data. Another attempt is unlikely to succeed.
 	repairRetryDelay = 24 * time.Hour
 )
 
@@ -61,23 +62,18 @@ func (s *Service) ReportDifference(ctx context.Context, id string, difference er
 	if !ok || view.CheckVerifiable() != nil {
 		return
 	}
-	if err := s.reportOutcome(ctx, r, state.VerifiedSuspect, difference); err != nil {
+	if err := s.reportOutcome(ctx, r, state.VerifiedSuspect, difference, false); err != nil {
 		s.cfg.Log.Warn("cannot schedule the verification of a replica", "id", id, "err", err)
 	}
 }
 
-func (s *Service) reportOutcome(ctx context.Context, r *state.Replication, outcome string, difference error) error {
-	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
-	defer cancel()
+func (s *Service) reportOutcome(ctx context.Context, r *state.Replication, outcome string, difference error, onHolder bool) error {
 	body := state.ReplicaVerify{Instance: r.Instance, Epoch: r.Epoch, Outcome: outcome}
+	body.OnHolder = onHolder && s.cfg.Store.Local().Has(state.FeatureKeptReplicas)
 	if difference != nil {
 		body.Difference = state.TruncateReason(api.AsError(difference).Message)
 	}
-	err := s.cfg.Propose(ctx, state.KindReplicaVerify, body, nil)
-	if errors.Is(err, api.PreconditionFail) {
-		return errInterrupted
-	}
-	return err
+	return s.commit(ctx, state.KindReplicaVerify, body)
 }
 
 // A verifier is the owner's end of one verification.
@@ -91,8 +87,8 @@ type verifier struct {
 
 	row  *state.Replication
 	seen *storage.Verification
-	// reported says that the replica is recorded as damaged.
-	reported bool
+	// outcome is the latest one that this verification has recorded.
+	outcome string
 }
 
 func (s *Service) verify(ctx context.Context, id string, v verifier) (difference string, err error) {
@@ -144,16 +140,26 @@ func (v *verifier) run(ctx context.Context, view *state.View) error {
 		}
 	}
 	if difference := v.seen.Difference(); difference != nil {
-		return v.reportOutcome(ctx, v.row, state.VerifiedRepaired, difference)
+		return v.record(ctx, state.VerifiedRepaired, difference)
 	}
-	return v.reportOutcome(ctx, v.row, state.VerifiedEqual, nil)
+	return v.record(ctx, state.VerifiedEqual, nil)
+}
+
+func (v *verifier) record(ctx context.Context, outcome string, difference error) error {
+	_, disputed := v.seen.Disputed()
+	onHolder := difference != nil && !disputed && outcome != state.VerifiedUnreadable
+	if err := v.reportOutcome(ctx, v.row, outcome, difference, onHolder); err != nil {
+		return err
+	}
+	v.outcome = outcome
+	return nil
 }
 
 // fail records what a failed verification has found, and returns its error.
 func (v *verifier) fail(ctx context.Context, failure error) error {
-	err := v.reportDamage(ctx)
+	err := v.reportSuspicion(ctx)
 	if err == nil && errors.Is(failure, api.SourceUnreadable) {
-		err = v.reportOutcome(ctx, v.row, state.VerifiedUnreadable, failure)
+		err = v.record(ctx, state.VerifiedUnreadable, failure)
 	}
 	if err != nil {
 		v.cfg.Log.Warn("cannot record the outcome of a verification", "id", v.row.Instance, "err", err)
@@ -166,16 +172,50 @@ func (v *verifier) fail(ctx context.Context, failure error) error {
 	return api.Errorf(cause.Reason, "%s. The repair has failed: %s", api.AsError(difference).Message, cause.Message).WithHint("%s", cause.NextStep())
 }
 
-// reportDamage records a difference, if one has been found.
-func (v *verifier) reportDamage(ctx context.Context) error {
-	if v.seen.Difference() == nil || v.reported {
+// reportSuspicion records the first difference, which raises its warning.
+func (v *verifier) reportSuspicion(ctx context.Context) error {
+	if v.seen.Difference() == nil || v.outcome != "" {
 		return nil
 	}
-	if err := v.reportOutcome(ctx, v.row, state.VerifiedDamaged, v.seen.Difference()); err != nil {
+	return v.record(ctx, state.VerifiedSuspect, v.seen.Difference())
+}
+
+// prepareRepair has the holder keep its version of the differences so far, and then records the replica as damaged. That suspends
+// automatic failover, so it is not done unless the repair can follow.
+func (v *verifier) prepareRepair(ctx context.Context) error {
+	if v.seen.Difference() == nil {
+		return nil
+	}
+	if err := v.keepDisputed(ctx); err != nil || v.outcome == state.VerifiedDamaged {
 		return err
 	}
-	v.reported = true
+	if err := v.record(ctx, state.VerifiedDamaged, v.seen.Difference()); err != nil {
+		return err
+	}
 	return v.cfg.Failpoint.At(PointDamaged)
+}
+
+func (v *verifier) keepDisputed(ctx context.Context) error {
+	snapshots, disputed := v.seen.Disputed()
+	if !disputed {
+		return nil
+	}
+	view, err := v.cfg.Store.Local().View, errCannotKeep()
+	if view.Has(state.FeatureKeptReplicas) {
+		call := KeepCall{Instance: v.row.Instance, Epoch: v.row.Epoch, Cause: api.DivergedByRepair, Snapshots: snapshots}
+		err = v.askToKeep(ctx, view, v.row, call)
+	}
+	if err == nil || ctx.Err() != nil || errors.Is(err, api.MemberOffline) || errors.Is(err, api.Conflict) {
+		return err
+	}
+	cause, holder := api.AsError(err), view.MemberName(v.row.Receiver())
+	refusal := api.Errorf(api.CopyDiffers, "The replica was not repaired, because member %q cannot keep its version: %s. %s",
+		holder, cause.Message, api.AsError(v.seen.Difference()).Message).
+		WithHint("check the disks of %s and %s. For the repair, %s", view.MemberName(v.row.Owner), holder, cause.NextStep())
+	if err := v.record(ctx, state.VerifiedSuspect, refusal); err != nil {
+		return err
+	}
+	return refusal
 }
 
 // scrub compares one volume, and reports whether that has left nothing for a round to compare.
@@ -201,7 +241,7 @@ func (v *verifier) scrub(ctx context.Context, parent string) (complete bool, err
 	}
 	scrub := storage.Scrub{
 		Source: out.Sources[0], Verify: v.seen, Slow: v.background, Progress: v.progress,
-		OnDifference: func() error { return v.reportDamage(ctx) },
+		OnDifference: func() error { return v.reportSuspicion(ctx) },
 	}
 	if r.Last != nil && r.NextHolder == "" {
 		for _, volume := range r.Last.Content.Volumes {
@@ -217,7 +257,7 @@ func (v *verifier) scrub(ctx context.Context, parent string) (complete bool, err
 func (v *verifier) verifyInRounds(ctx context.Context, volumes int) error {
 	var err error
 	for range volumes + 1 {
-		if err := v.reportDamage(ctx); err != nil {
+		if err := v.prepareRepair(ctx); err != nil {
 			return err
 		}
 		var result storage.Round

@@ -2,6 +2,7 @@ package compare
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -118,6 +119,11 @@ type Difference struct {
 	Path string
 	// Kind completes the path to a phrase about the copy, such as "is missing".
 	Kind string
+}
+
+// IsUnreadable reports whether the copy of a single file cannot be read, as after a checksum error.
+func (d Difference) IsUnreadable() bool {
+	return d.Path != "/" && strings.HasPrefix(d.Kind, "cannot be read")
 }
 
 func (d Difference) String() string {

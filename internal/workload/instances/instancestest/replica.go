@@ -3,6 +3,7 @@ package instancestest
 import (
 	"context"
 	"errors"
+	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -63,4 +64,16 @@ func (m *Host) CheckSpace(_ context.Context, p storage.Pool) error {
 		return err
 	}
 	return nil
+}
+
+// ReadChain finds no checkpoint, so no replica is ever kept. Tests of that use real pools.
+func (m *Host) ReadChain(context.Context, storage.Pool, string) (storage.Chain, error) {
+	return storage.Chain{}, nil
+}
+
+// Stamp returns a checksum of a volume's Content.
+func (m *Host) Stamp(_ context.Context, _ storage.Pool, v storage.Volume) (uint64, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return uint64(crc32.ChecksumIEEE([]byte(m.contents[v.ID]))), nil
 }

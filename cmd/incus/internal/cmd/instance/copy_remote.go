@@ -16,8 +16,8 @@ type remoteCopy struct {
 	// name is that of the source: INSTANCE or INSTANCE/SNAPSHOT.
 	name string
 	post api.InstancesPost
-	// verify is client.RemoteCopy.Verify.
-	verify bool
+	// isMove says that the source is deleted afterwards.
+	isMove bool
 }
 
 // isOtherRemote reports whether two valid arguments name different remotes. An omitted destination is on the source's.
@@ -49,7 +49,10 @@ func prepareRemoteCopy(ctx context.Context, a *cli.App, source, destination, cop
 
 func (r remoteCopy) transfer(ctx context.Context) error {
 	return r.Copy("Transferring instance", func(c client.RemoteCopy) error {
-		c.Verify = r.verify
+		c.Intent = api.IntentCopy
+		if r.isMove {
+			c.Intent, c.Verify = api.IntentMove, true
+		}
 		return c.Instance(ctx, r.name, r.post)
 	})
 }

@@ -66,7 +66,7 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 	}
 	m.keepIdentity()
 	isRunning := instanceops.IsActive(m.source.StatusCode)
-	m.verify, m.post.Source.AllowInconsistent = true, isRunning
+	m.isMove, m.post.Source.AllowInconsistent = true, isRunning
 	if isRunning { // a refresh follows, which delete protection would prevent
 		if err := m.warnUnverified(ctx); err != nil {
 			return err
@@ -102,6 +102,9 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 	case instanceops.IsActive(full.StatusCode) && !stateless:
 		return api.Errorf(api.BadRequest, "The instance is running, and live migration is not supported").
 			WithHint("add --stateless to restart it on the target, or stop it first")
+	}
+	if err := checkUnprotected(&full.Instance); err != nil {
+		return err
 	}
 	m.source = full
 	if instanceops.IsActive(full.StatusCode) {
@@ -264,7 +267,7 @@ func lostSnapshot(copied, now, arrived *api.InstanceFull) string {
 	return ""
 }
 
-// deleteSource deletes the source, unless it has run or changed since it was copied.
+// deleteSource deletes the source, unless it has run or changed since it was copied. Its server checks the files.
 func (m *remoteMove) deleteSource(ctx context.Context, copied *api.InstanceFull) error {
 	now, err := m.Source.InstanceFull(ctx, m.name)
 	switch {
@@ -275,7 +278,8 @@ func (m *remoteMove) deleteSource(ctx context.Context, copied *api.InstanceFull)
 	case m.wouldLoseChanges(now, copied):
 		return api.Errorf(api.Conflict, "it was changed, snapshotted or backed up during the move").WithHint("compare the two instances, and delete one of them")
 	}
-	return deleteStopped(ctx, m.app, m.Source, &now.Instance)
+	op, err := m.Source.DeleteMovedInstance(ctx, m.name)
+	return m.app.Await(ctx, m.Source, op, err)
 }
 
 // settingsOf returns the settings of an instance without those that a move itself changes.
@@ -294,7 +298,7 @@ func (m *remoteMove) wouldLoseChanges(now, copied *api.InstanceFull) bool {
 	return !reflect.DeepEqual(settingsOf(now), settingsOf(m.source)) || len(now.Backups) > 0 || slices.ContainsFunc(now.Snapshots, isNew)
 }
 
-// deleteStopped deletes a stopped instance despite its delete protection, which the other side of a move keeps.
+// deleteStopped deletes the stopped copy of a failed move despite its delete protection.
 func deleteStopped(ctx context.Context, a *cli.App, c *client.Client, instance *api.Instance) error {
 	if instanceops.IsActive(instance.StatusCode) {
 		return api.Errorf(api.Conflict, "the instance is running")

@@ -15,7 +15,7 @@ import (
 )
 
 func divergedCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("diverged", "Manage the copies that former owners keep after a takeover", divergedListCommand(a), recoverCommand(a), discardCommand(a))
+	return cli.NewGroup("diverged", "Manage the data that were kept after a takeover, a repair or a restore", divergedListCommand(a), recoverCommand(a), discardCommand(a))
 }
 
 func divergedListCommand(a *cli.App) *cobra.Command {
@@ -25,6 +25,7 @@ func divergedListCommand(a *cli.App) *cobra.Command {
 		{Key: 'i', Title: "ID", Cell: func(d api.DivergedCopy) string { return d.ID }},
 		{Key: 'L', Title: "LOCATION", Cell: func(d api.DivergedCopy) string { return d.Location }},
 		{Key: 'd', Title: "DIVERGED AT", Cell: func(d api.DivergedCopy) string { return a.FormatTime(d.DivergedAt) }},
+		{Key: 'c', Title: "CAUSE", Cell: func(d api.DivergedCopy) string { return d.Cause }},
 		{Key: 'v', Title: "VOLUMES", Cell: func(d api.DivergedCopy) string { return strings.Join(d.Volumes, "\n") }},
 		{Key: 'a', Title: "AVAILABLE", Cell: func(d api.DivergedCopy) string { return cli.YesNo(d.Available) }},
 	}
@@ -83,7 +84,7 @@ func discardCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "discard [<remote>:]<instance>|<ID>",
 		Short:             "Delete a diverged copy",
-		Long:              "Delete a diverged copy, and with it the writes that were never replicated.",
+		Long:              "Delete a diverged copy, which may have the only copy of some writes or of intact files.",
 		Example:           "  incus replica diverged discard db",
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteArgs(divergedNames),
@@ -93,6 +94,9 @@ func discardCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			question := fmt.Sprintf("Delete what %s wrote on %s after %s? (yes/no) [default=no]: ", d.Instance, d.Location, a.FormatTime(d.DivergedAt))
+			if d.Cause == api.DivergedByRepair || d.Cause == api.DivergedByRestore {
+				question = fmt.Sprintf("Delete the version of %s that %s has kept on %s? (yes/no) [default=no]: ", d.Instance, d.Location, a.FormatTime(d.CreatedAt))
+			}
 			if err := a.ConfirmUnless(cmd.Context(), yes, question); err != nil {
 				return err
 			}

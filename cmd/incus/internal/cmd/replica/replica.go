@@ -137,7 +137,8 @@ func verifyCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify [<remote>:]<instance>",
 		Short: "Compare the replica of an instance with its volumes",
-		Long: "Compare the replica of an instance with its volumes and snapshots, and repair it if they differ.\n\n" +
+		Long: "Compare the replica of an instance with its volumes and snapshots, and repair it if they differ.\n" +
+			"The holder first keeps its version as a diverged copy, because either one may be the damaged one.\n\n" +
 			"Both members read all data. The container keeps running, and the rounds continue.",
 		Example:           "  incus replica verify db",
 		Args:              cli.ArgsRange(1, 1),
@@ -148,7 +149,8 @@ func verifyCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			if difference, _ := op.Metadata["difference"].(string); difference != "" {
-				_, err = fmt.Fprintf(a.Stdout, "%s\nThe replica of %s has been repaired. Check the disks of its holder.\n", difference, name)
+				advice, _ := op.Metadata["advice"].(string)
+				_, err = fmt.Fprintf(a.Stdout, "%s\nThe replica of %s has been repaired; %s.\n", difference, name, cmp.Or(advice, "check the disks of both members"))
 			} else {
 				_, err = fmt.Fprintf(a.Stdout, "The replica of %s equals its source, as of its last round.\n", name)
 			}

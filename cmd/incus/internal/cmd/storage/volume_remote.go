@@ -39,15 +39,18 @@ func prepareRemoteVolumeCopy(
 	return r, err
 }
 
-func (r remoteVolumeCopy) transfer(ctx context.Context) error {
-	return r.Copy("Copying the storage volume", func(c client.RemoteCopy) error { return c.Volume(ctx, r.source, r.pool, r.post) })
+func (r remoteVolumeCopy) transfer(ctx context.Context, intent string) error {
+	return r.Copy("Copying the storage volume", func(c client.RemoteCopy) error {
+		c.Intent = intent
+		return c.Volume(ctx, r.source, r.pool, r.post)
+	})
 }
 
 // copyVolumeToRemote is copyVolume between different remotes.
 func copyVolumeToRemote(ctx context.Context, a *cli.App, from, volume, to, name string, f volumeCopyFlags) error {
 	r, err := prepareRemoteVolumeCopy(ctx, a, from, volume, to, name, f)
 	if err == nil {
-		err = r.transfer(ctx)
+		err = r.transfer(ctx, api.IntentCopy)
 	}
 	return a.ReportSuccess(err, "Storage volume copied successfully!")
 }
@@ -62,7 +65,7 @@ func moveVolumeToRemote(ctx context.Context, a *cli.App, from, volume, to, name 
 	if err != nil {
 		return err
 	}
-	if err := r.transfer(ctx); err != nil {
+	if err := r.transfer(ctx, api.IntentMove); err != nil {
 		return err
 	}
 	if err := r.checkSnapshotsArrived(ctx); err != nil {
@@ -142,5 +145,5 @@ func (r remoteVolumeCopy) deleteSource(ctx context.Context, copied movedState) e
 	if !reflect.DeepEqual(now.put, copied.put) || slices.ContainsFunc(now.snapshots, isNew) {
 		return api.Errorf(api.Conflict, "it was changed or snapshotted during the move").WithHint("compare the two volumes, and delete one of them")
 	}
-	return r.Source.DeleteStorageVolume(ctx, r.source.Pool, r.source.Name)
+	return r.Source.DeleteMovedStorageVolume(ctx, r.source.Pool, r.source.Name)
 }

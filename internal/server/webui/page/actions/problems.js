@@ -3,9 +3,9 @@
 import { get, path } from "../core/api.js";
 import { isAdministrator, needsAdministrator, needsMember, needsQuorum } from "../core/cluster.js";
 import { instanceOf } from "../core/containers.js";
-import { counted, date, incus, pairs, qualified } from "../core/format.js";
+import { counted, incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
-import { acknowledgedChoices, acknowledgedKey } from "../core/problems.js";
+import { acknowledgedChoices, acknowledgedKey, keptData } from "../core/problems.js";
 import { operations } from "../core/sources.js";
 import { textField } from "../widgets/fields.js";
 import { needsContainer, setKeys } from "./configuration.js";
@@ -133,7 +133,7 @@ export const discardCopy = (copy) => ({
   verb: "Discard",
   icon: "delete",
   isDestructive: true,
-  body: () => html`<p>This permanently deletes the only copy of what was written on ${copy.location} after ${date(copy.diverged_at)}.</p>`,
+  body: () => html`<p>This permanently deletes the only copy of ${keptData(copy)}.</p>`,
   steps: () => [
     { command: incus(copy.project, "replica", "diverged", "discard", copy.id), run: (task) => task.request("DELETE", copyURL(copy)) },
   ],

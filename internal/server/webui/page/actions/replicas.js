@@ -67,7 +67,7 @@ const replicaStep = (c, verb, request, ...flags) => ({
   async run(task) {
     /** @type {Operation} */
     const { metadata } = await task.request("POST", containerURL(c, "/replica"), request);
-    task.note(metadata?.difference && `The replica differed, and was repaired: ${metadata.difference}`);
+    task.note(metadata?.difference && `The replica differed, and was repaired; ${metadata.advice}. ${metadata.difference}`);
   },
 });
 

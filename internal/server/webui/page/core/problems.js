@@ -177,12 +177,22 @@ function offlineProblem(name, items) {
   };
 }
 
+/**
+ * keptData describes the content of a diverged copy.
+ * @param {DivergedCopy} copy
+ */
+export function keptData(copy) {
+  if (copy.cause === "repair") return `the replica's version from before its repair on ${date(copy.created_at)}`;
+  if (copy.cause === "restore") return "a replica that may be newer than the container";
+  return `the writes after ${date(copy.diverged_at)} that a takeover has left behind`;
+}
+
 /** @type {(copy: DivergedCopy, item: Item | undefined) => Problem} */
 const divergedProblem = (copy, item) => ({
   subject: item ? containerSubject(item) : { type: "container", name: qualified(instanceOf(copy)) },
   kind: "diverged",
   tone: "doubt",
-  text: `${copy.location} keeps the writes after ${date(copy.diverged_at)} that a takeover has left behind`,
+  text: `${copy.location} keeps ${keptData(copy)}`,
   copy,
 });
 
@@ -192,7 +202,8 @@ const divergedProblem = (copy, item) => ({
  */
 const isAboutCopy = (w, copy) =>
   w.project === copy.project &&
-  w.last_message.startsWith(`${copy.instance}: taken over at ${copy.created_at.slice(0, 19).replace("T", " ")}`);
+  w.last_message.startsWith(`${copy.instance}: `) &&
+  w.last_message.includes(` at ${copy.created_at.slice(0, 19).replace("T", " ")}`);
 
 /** @type {(problems: Problem[], w: Warning, subject: Subject) => void} */
 function addWarning(problems, w, subject) {

@@ -5,6 +5,7 @@ import { path } from "../../core/api.js";
 import { setting } from "../../core/containers.js";
 import { ago, date, incus } from "../../core/format.js";
 import { html } from "../../core/html.js";
+import { keptData } from "../../core/problems.js";
 import { urlSource, useResource } from "../../core/resource.js";
 import { actionButton } from "../../widgets/action.js";
 import { badge, card, facts, note, notice, toolbar } from "../../widgets/parts.js";
@@ -16,11 +17,8 @@ import { memberLink, replicaAge } from "../cells.js";
 /** @param {DivergedCopy} copy */
 function divergence(copy) {
   const recover = incus(copy.project, "replica", "diverged", "recover", copy.id, "NEW-NAME");
-  const remedy = copy.available ? html`To look at them: <code>${recover}</code>` : "They are available when that member returns.";
-  return notice(
-    "doubt",
-    html`${copy.location} keeps the writes after ${date(copy.diverged_at)} that a takeover has left behind. ${remedy}`,
-  );
+  const remedy = copy.available ? html`To look at the files: <code>${recover}</code>` : "They are available when that member returns.";
+  return notice("doubt", html`${copy.location} keeps ${keptData(copy)}. ${remedy}`);
 }
 
 /** @param {{item: Item}} props */
