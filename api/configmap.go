@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"math"
 	"strconv"
-	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -31,10 +29,8 @@ func (m ConfigMap) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON accepts scalars of any type as strings.
 func (m *ConfigMap) UnmarshalJSON(data []byte) error {
-	var raw map[string]any
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	decoder.UseNumber()
-	if err := decoder.Decode(&raw); err != nil {
+	raw, err := decodeObject(data)
+	if err != nil {
 		return err
 	}
 	if raw == nil {
@@ -68,17 +64,4 @@ func (m *ConfigMap) UnmarshalYAML(node *yaml.Node) error {
 	}
 	*m = texts
 	return nil
-}
-
-// number returns the text of a number of JSON. An integer keeps all its digits. Encoders spell other numbers as they like, so
-// those get the form that Incus gives them, with an exponent if they are large or small.
-func number(n json.Number) string {
-	v, err := n.Float64()
-	switch {
-	case err != nil, !strings.ContainsAny(n.String(), ".eE"):
-		return n.String()
-	case v == math.Trunc(v) && math.Abs(v) < 1<<63:
-		return strconv.FormatFloat(v, 'f', -1, 64)
-	}
-	return strconv.FormatFloat(v, 'g', -1, 64)
 }

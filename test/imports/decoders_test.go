@@ -23,7 +23,7 @@ var decoders = map[string][]string{
 // client, a container, an image, an archive, a foreign server or a foreign program has written, unless that has passed a limit.
 var unbounded = map[string][]string{
 	"the limit is in this file":                          {"bounded/bounded.go", "internal/compression/read.go"},
-	"a part of a text that package bounded has admitted": {"api/configmap.go"},
+	"a part of a text that package bounded has admitted": {"api/configmap_json.go"},
 	"a token, whose length is limited":                   {"api/jointoken.go", "api/tokentext.go"},
 	"the cluster's log, snapshots and events": {
 		"api/error.go", "internal/api/events.go", "internal/api/project_authorization.go", "internal/controller/env.go",
