@@ -21,7 +21,7 @@ const (
 	DefaultBackupSchedule     = "@daily"
 )
 
-// A BackupConnection locates and opens a restic repository. No response contains one.
+// A BackupConnection locates and opens a restic repository. Only its recovery kit has it, and no other response.
 type BackupConnection struct {
 	URL      string `json:"url"`
 	Password string `json:"password"`
@@ -77,7 +77,7 @@ type BackupRepository struct {
 
 // Actions of a BackupRepositoryStatePost. The last four start an operation.
 const (
-	RepositoryConfirm       = "confirm"
+	RepositoryConfirm       = "confirm" // refused, because it has no kit to check; see RecoveryKitPost
 	RepositoryPause         = "pause"
 	RepositoryResume        = "resume"
 	RepositoryMakeDefault   = "default"

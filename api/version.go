@@ -114,6 +114,9 @@ var extensions = [][]string{
 	{ // The plan for missing instances and volumes, and restores that match by identity. Incus has no backup repositories.
 		"backup_missing",
 	},
+	{ // The download and the check of a recovery kit.
+		"backup_recovery_kit",
+	},
 	{ // The usage history of instances and members, which Incus does not have.
 		"usage_history",
 	},

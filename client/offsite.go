@@ -57,7 +57,7 @@ func (c *Client) RemoveBackupRepository(ctx context.Context, name string) error 
 	return c.send(ctx, http.MethodDelete, nil, "", repositories, name)
 }
 
-// SetBackupRepositoryState performs api.RepositoryConfirm, api.RepositoryPause or api.RepositoryResume.
+// SetBackupRepositoryState performs api.RepositoryPause or api.RepositoryResume.
 func (c *Client) SetBackupRepositoryState(ctx context.Context, name, action string) error {
 	return c.send(ctx, http.MethodPost, api.BackupRepositoryStatePost{Action: action}, "", repositories, name, "state")
 }

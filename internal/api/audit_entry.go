@@ -51,6 +51,8 @@ var actions = map[string]string{
 	"GET /1.0/instances/{name}/backups/{backup}/export": "export",
 	"PUT " + pathRepository + "/connection":             "connect",
 	"POST " + pathRepository + "/state":                 "change-state",
+	"GET " + pathKit:                                    "read-kit",
+	"POST " + pathKit:                                   "confirm-kit",
 	"POST " + pathOffsiteBackup + "/restore":            "restore",
 	"GET " + pathOffsiteBackup + "/files":               "read-file",
 	"GET " + pathOffsiteBackup + "/content":             "read-file",

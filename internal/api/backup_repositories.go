@@ -28,6 +28,8 @@ func offsiteRoutes() []Route {
 		{"PUT", pathRepository + "/connection", administrators, longRunning, confirmed(delegated(withBody((*Server).repositoryConnect)))},
 		{"POST", pathRepository + "/state", administrators, longRunning,
 			confirmed(delegated(onRepository(andBody((*Server).repositoryAct))))},
+		{"GET", pathKit, administrators, anyMember, confirmed(onRepository((*Server).kitGet))},
+		{"POST", pathKit, administrators, anyMember, onRepository(andBody((*Server).kitPost))},
 		{"GET", pathOffsiteBackups, trusted, longRunning, confirmed(delegated(onRepository((*Server).offsiteBackupsGet)))},
 		{"POST", pathOffsiteBackups, trusted, longRunning, confirmed(onRepository((*Server).offsiteBackupsPost))},
 		{"DELETE", pathOffsiteBackups, administrators, longRunning, confirmed(delegated(onRepository((*Server).offsiteBackupsDelete)))},
@@ -125,7 +127,8 @@ func (s *Server) repositoryAct(
 	var err error
 	switch post.Action {
 	case api.RepositoryConfirm:
-		return empty, service.ConfirmKit(c.Context(), r, c.caller.requestor())
+		err = api.Errorf(api.BadRequest, "The confirmation needs the recovery kit").
+			WithHint("incus backup repo confirm %s --kit FILE, or POST %s/kit", r.Name, r.URL())
 	case api.RepositoryPause, api.RepositoryResume:
 		return empty, service.SetPaused(c.Context(), r, post.Action == api.RepositoryPause, c.caller.requestor())
 	case api.RepositoryMakeDefault:
@@ -151,7 +154,7 @@ func (s *Server) repositoryAct(
 		task, err = service.PrepareVerify(view.View, r, post)
 	default:
 		err = api.Errorf(api.BadRequest, "Unknown action %.40q", post.Action).
-			WithHint("use confirm, pause, resume, default, back-up-cluster, prune, verify or acknowledge")
+			WithHint("use pause, resume, default, back-up-cluster, prune, verify or acknowledge")
 	}
 	if err != nil {
 		return reply{}, err

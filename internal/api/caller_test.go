@@ -130,6 +130,8 @@ var mayCall = map[string]Callers{
 	"PATCH /1.0/backup-repositories/{name}":                         administrators,
 	"DELETE /1.0/backup-repositories/{name}":                        administrators,
 	"PUT /1.0/backup-repositories/{name}/connection":                administrators,
+	"GET /1.0/backup-repositories/{name}/kit":                       administrators,
+	"POST /1.0/backup-repositories/{name}/kit":                      administrators,
 	"POST /1.0/backup-repositories/{name}/state":                    administrators,
 	"GET /1.0/backup-repositories/{name}/backups":                   trusted,
 	"POST /1.0/backup-repositories/{name}/backups":                  trusted,

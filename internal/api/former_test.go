@@ -49,6 +49,7 @@ func uses(t *testing.T) map[string]useOf {
 		"DELETE /1.0/backup-missing/{id}":                               {"/1.0/backup-missing/i1", ``, false},
 		"DELETE /1.0/backup-repositories/{name}":                        {"/1.0/backup-repositories/r", ``, false},
 		"PUT /1.0/backup-repositories/{name}/connection":                {"/1.0/backup-repositories/r/connection", `{}`, false},
+		"POST /1.0/backup-repositories/{name}/kit":                      {"/1.0/backup-repositories/r/kit", `{"kit":"RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=p"}`, false},
 		"POST /1.0/backup-repositories/{name}/state":                    {"/1.0/backup-repositories/r/state", `{"action":"pause"}`, false},
 		"POST /1.0/backup-repositories/{name}/backups":                  {"/1.0/backup-repositories/r/backups", `{"subject_id":"id-c2"}`, false},
 		"DELETE /1.0/backup-repositories/{name}/backups":                {"/1.0/backup-repositories/r/backups?id=BACKUP", ``, false},

@@ -259,13 +259,13 @@ func addRepository(t *testing.T, s *servers.Server) string {
 	if os.Geteuid() != 0 {
 		t.Skip("backups need root")
 	}
-	s.Incus("backup", "repo", "add", "offsite", s.Dir+".backups")
+	s.Incus("backup", "repo", "add", "offsite", s.Dir+".backups", "--kit", s.Dir+".kit")
 	return s.Dir + ".backups"
 }
 
 func leaveKitUnconfirmed(t *testing.T, all cluster) func() {
 	addRepository(t, all[0])
-	return func() { all[0].Incus("backup", "repo", "confirm", "offsite") }
+	return func() { all[0].Incus("backup", "repo", "confirm", "offsite", "--kit", s.Dir+".kit") }
 }
 
 func loseRepository(t *testing.T, all cluster) func() {

@@ -24,7 +24,7 @@ func (m *manual) backedUp() *manual {
 		done`, "")
 	m.on("server1").incus(m.on("client").serveREST().addCommand(filepath.Join(m.work, "kit.txt"))...)
 	m.on("server1").awaitFirstBackups()
-	m.on("server1").sh("incus backup repo confirm offsite; incus backup create --all", "cluster state created")
+	m.on("server1").sh("incus backup repo kit offsite | incus backup repo confirm offsite --kit -; incus backup create --all", "cluster state created")
 	return m
 }
 

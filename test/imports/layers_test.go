@@ -30,7 +30,9 @@ var layers = [][]string{
 }
 
 // sharedWithClient are the packages outside internal that the daemon may import.
-var sharedWithClient = []string{"api", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "simplestreams", "spelling", "yamltext"}
+var sharedWithClient = []string{
+	"api", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "recoverykit", "simplestreams", "spelling", "yamltext",
+}
 
 // exceptions are the imports that the layers would forbid.
 var exceptions = map[string][]string{

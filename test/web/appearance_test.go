@@ -145,7 +145,8 @@ func TestEveryViewIsAccessibleAndFitsTheScreen(t *testing.T) {
 	s.Incus("backup", "create", "db")
 	s.Incus("replica", "sync", "db")
 	s.Incus("replica", "sync", "mail")
-	s.Incus("backup", "repo", "confirm", "offsite")
+	s.Incus("backup", "repo", "kit", "offsite", s.Dir+".stored-kit")
+	s.Incus("backup", "repo", "confirm", "offsite", "--kit", s.Dir+".stored-kit")
 	s.Incus("storage", "volume", "create", "local", "uploads", "--target", "m2")
 	services := []string{"proxy", "dns", "cache", "queue", "metrics", "runner"}
 	for _, name := range services {

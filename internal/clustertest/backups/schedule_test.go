@@ -134,7 +134,7 @@ func TestBackupOfAnOfflineMemberIsOverdueUntilItHasCaughtUp(t *testing.T) {
 			t.Helper()
 			c.Eventually("the warning follows", func() error {
 				// The request wakes the coordinator, which saves the wait for the next minute.
-				err := c.api.SetBackupRepositoryState(c.Context(), "offsite", api.RepositoryConfirm)
+				err := c.confirmKit()
 				if warning := c.warning(state.WarnBackup); strings.Contains(warning, "overdue") != want {
 					return fmt.Errorf("the warning is %q", warning)
 				}
@@ -224,7 +224,7 @@ func TestDamageSuspendsTheRetentionUntilAllDataHavePassedACheck(t *testing.T) {
 
 		verify := api.BackupRepositoryStatePost{Action: api.RepositoryVerify, Restore: true}
 		c.must(c.await(c.api)(c.api.RunOnBackupRepository(c.Context(), "offsite", verify)))
-		c.must(c.api.SetBackupRepositoryState(c.Context(), "offsite", api.RepositoryConfirm))
+		c.must(c.confirmKit())
 		c.skip(5 * time.Minute)
 		r, _, err := c.api.BackupRepository(c.Context(), "offsite")
 		c.must(err)

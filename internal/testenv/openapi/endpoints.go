@@ -382,6 +382,8 @@ func offsiteEndpoints() map[string]endpoint {
 		"PATCH " + one:               describe("Update a backup repository", edits[api.BackupRepositoryPut]()),
 		"DELETE " + one:              describe("Remove a backup repository from the cluster, and keep its content", done),
 		"PUT " + one + "/connection": describe("Change a backup repository's URL or credentials", accepts[api.BackupConnection](), done),
+		"GET " + one + "/kit":        describe("Download the recovery kit of a backup repository", raw(http.StatusOK, binaryType, "The text of the kit.")),
+		"POST " + one + "/kit":       describe("Check and confirm a stored recovery kit", accepts[api.RecoveryKitPost](), done),
 		"POST " + one + "/state": describe("Act on a backup repository, for example to verify it or to make it the default",
 			accepts[api.BackupRepositoryStatePost](), done, async),
 		"GET " + backups:  describe("List the backups in a repository", project, allProjects, list[api.OffsiteBackup]()),

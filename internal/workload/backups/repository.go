@@ -163,11 +163,6 @@ func (s *Service) Update(
 	})
 }
 
-// ConfirmKit records that the recovery kit is stored outside the cluster.
-func (s *Service) ConfirmKit(ctx context.Context, r *state.BackupRepository, by *api.EventRequestor) error {
-	return s.update(ctx, r, state.BackupRepositoryUpdate{ConfirmKit: true}, by)
-}
-
 // SetPaused stops or resumes all writes to a repository. A backup that is being uploaded is completed. A restored or superseded
 // cluster resumes by claiming the repository, with a backup of its state.
 func (s *Service) SetPaused(ctx context.Context, r *state.BackupRepository, paused bool, by *api.EventRequestor) error {

@@ -242,6 +242,6 @@ func RepositoryProblems(view *state.View, r *state.BackupRepository, now time.Ti
 			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause", api.Counted(len(late), "image"), late[0].Fingerprint)
 		}
 	}
-	add(!r.KitConfirmed, "store its recovery kit outside the cluster, and then run: incus backup repo confirm %s", r.Name)
+	add(!r.KitConfirmed, "store its recovery kit outside the cluster, and then run: incus backup repo confirm %s --kit FILE", r.Name)
 	return problems
 }

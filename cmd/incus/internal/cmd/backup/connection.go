@@ -19,6 +19,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/kit"
+	"incusd/recoverykit"
 )
 
 // These are details of the server's errors about opening a repository.
@@ -106,7 +107,7 @@ func addRepository(ctx context.Context, a *cli.App, c *client.Client, post api.B
 	if r, _, err := c.BackupRepository(ctx, post.Name); err == nil && r.Default {
 		report("%s", defaultNotice)
 	}
-	report("Store the recovery kit outside the cluster, and then run: incus backup repo confirm %s", post.Name)
+	report("Store the recovery kit outside the cluster, and then run: incus backup repo confirm %s --kit FILE", post.Name)
 	return nil
 }
 
@@ -120,7 +121,7 @@ func writeNewKit(a *cli.App, path, name string, c api.BackupConnection) (api.Bac
 	if path != "" {
 		return c, kit.Create(path, name, c)
 	}
-	text, err := kit.Format(name, c)
+	text, err := recoverykit.Format(name, c)
 	if err == nil {
 		_, err = a.RawStdout().Write(text)
 	}
@@ -197,7 +198,7 @@ func connectCommand(r *repoResource) *cobra.Command {
 				return connectWithKit(ctx, r.App, c, name, given, kitFile)
 			}
 			return r.App.ReportSuccess(c.ConnectBackupRepository(ctx, name, given),
-				"Backup repository %s connected. Update its recovery kit, and then run: incus backup repo confirm %[1]s", name)
+				"Backup repository %s connected. Replace its stored recovery kit: incus backup repo kit %[1]s FILE", name)
 		})
 	cmd.Long = cmd.Short + ".\n\n" +
 		"Every member must find the same repository there. Credentials are kept unless the URL changes. To change\n" +
@@ -232,6 +233,6 @@ func connectWithKit(ctx context.Context, a *cli.App, c *client.Client, name stri
 			return fmt.Errorf("The repository is connected, but its kit is not updated: %w", err)
 		}
 	}
-	a.Infof("Backup repository %s connected. Store the kit outside the cluster, and then run: incus backup repo confirm %[1]s", name)
+	a.Infof("Backup repository %s connected. Store the kit outside the cluster, and then run: incus backup repo confirm %[1]s --kit FILE", name)
 	return nil
 }

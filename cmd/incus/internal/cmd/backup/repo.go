@@ -40,8 +40,7 @@ func repoCommand(a *cli.App) *cobra.Command {
 	cmd := cli.NewGroup("repo", "Manage backup repositories",
 		addCommand(r), connectCommand(r), repoListCommand(a), remove,
 		r.ShowCommand(), r.GetCommand(), r.SetCommand(), r.UnsetCommand(), r.EditCommand(),
-		stateCommand(r, api.RepositoryConfirm, "Confirm that the recovery kit is stored outside the cluster",
-			"A warning stays until then, and returns when the URL or the credentials change.", "Recovery kit of %s confirmed"),
+		kitCommand(r), confirmCommand(r),
 		stateCommand(r, api.RepositoryMakeDefault, "Make a backup repository the default",
 			"It gets a daily backup of every instance and volume in all projects, and the images that cannot be\n"+
 				"downloaded again. The keys backups.repository, backups.schedule, backups.keep and backups.exclude\n"+

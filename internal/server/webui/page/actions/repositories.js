@@ -1,10 +1,10 @@
 // Actions on backup repositories.
 
-import { path } from "../core/api.js";
+import { download, path } from "../core/api.js";
 import { needsAdministrator } from "../core/cluster.js";
 import { capitalized, incus } from "../core/format.js";
 import { html } from "../core/html.js";
-import { checkField, choiceField, fieldRow, textField, withoutEmpty } from "../widgets/fields.js";
+import { checkField, choiceField, fieldRow, TextFileField, textField, withoutEmpty } from "../widgets/fields.js";
 import { Icon } from "../widgets/icons.js";
 import { toolbar } from "../widgets/parts.js";
 import { deletion } from "./configuration.js";
@@ -39,8 +39,11 @@ const backends = {
 
 const randomPassword = () => Array.from(crypto.getRandomValues(new Uint8Array(20)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 
-/** @type {(values: Values, generated: string) => Connection} */
-function connectionOf({ backend = "", address = "", password, ...values }, generated) {
+/** generated is the password of the next new repository. It outlasts the dialog, so that a downloaded kit stays valid. */
+let generated = randomPassword();
+
+/** @type {(values: Values) => Connection} */
+function connectionOf({ backend = "", address = "", password, ...values }) {
   const variables = Object.keys(backends[backend].credentials).map((variable) => [variable, values[variable]]);
   const url = address.trim().startsWith(backend) ? address.trim() : backend + address.trim();
   return { url, password: password ?? generated, environment: withoutEmpty(Object.fromEntries(variables)) };
@@ -73,7 +76,6 @@ function kitFields(name, { url, password, environment }) {
  * @type {() => Action}
  */
 export function addRepository() {
-  const generated = randomPassword();
   return {
     verb: "Add",
     subject: "a repository",
@@ -99,18 +101,21 @@ export function addRepository() {
         checkField("exists", "The repository exists already"),
         values.exists &&
           textField("password", "Its password", { required: true, type: "password", help: "RESTIC_PASSWORD in its recovery kit." }),
-        !values.exists && kitFields(values.name?.trim() || "recovery", connectionOf(values, generated)),
+        !values.exists && kitFields(values.name?.trim() || "recovery", connectionOf(values)),
       ];
     },
     isReady: ({ exists, saved }) => Boolean(exists || saved),
     steps(values) {
       const name = values.name?.trim();
-      const connection = connectionOf(values, generated);
+      const connection = connectionOf(values);
       const flags = Object.keys(connection.environment).length > 0 ? ["--env-file", "keys.env"] : [];
       return [
         {
           command: incus("", "backup", "repo", "add", name, connection.url, ...flags, "--kit", "kit.txt"),
-          run: (task) => task.request("POST", "/1.0/backup-repositories", { name, connection, must_exist: Boolean(values.exists) }),
+          async run(task) {
+            await task.request("POST", "/1.0/backup-repositories", { name, connection, must_exist: Boolean(values.exists) });
+            if (!values.exists) generated = randomPassword();
+          },
         },
       ];
     },
@@ -118,7 +123,7 @@ export function addRepository() {
 }
 
 /** @type {Config} */
-const stateIcons = { confirm: "check", default: "backup", acknowledge: "check", verify: "check", pause: "pause", resume: "start" };
+const stateIcons = { default: "backup", acknowledge: "check", verify: "check", pause: "pause", resume: "start" };
 
 /** @type {(r: Repository, action: string, effect: string, words?: string[]) => Action} */
 const stateAction = (r, action, effect, words = ["repo", action]) => ({
@@ -135,10 +140,37 @@ const stateAction = (r, action, effect, words = ["repo", action]) => ({
   ],
 });
 
+const maxKitSize = 64 * 1024;
+
+/** @param {Repository} r */
+const kitURL = (r) => path`/1.0/backup-repositories/${r.name}/kit`;
+
 /** @type {(r: Repository) => Action} */
 export const confirmKit = (r) => ({
-  ...stateAction(r, "confirm", "Confirm only if the recovery kit is stored safely outside the cluster."),
+  verb: "Confirm",
+  icon: "check",
   subject: `the recovery kit of ${r.name}`,
+  obstacle: needsAdministrator(),
+  body: () => [
+    html`<p>Choose the copy of the kit that you keep outside the cluster. It is compared with the repository's URL and secrets.</p>`,
+    html`<${TextFileField} name="kit" label="Recovery kit" limit=${maxKitSize} />`,
+  ],
+  isReady: ({ kit }) => Boolean(kit),
+  steps: ({ kit }) => [
+    {
+      command: incus("", "backup", "repo", "confirm", r.name, "--kit", "kit.txt"),
+      run: (task) => task.request("POST", kitURL(r), { kit }),
+    },
+  ],
+});
+
+/** @type {(r: Repository) => Action} */
+export const downloadKit = (r) => ({
+  verb: "Download",
+  subject: `the recovery kit of ${r.name}`,
+  obstacle: needsAdministrator(),
+  body: () => html`<p>The recovery kit opens all backups and the cluster key. Protect it like a private key.</p>`,
+  steps: () => [{ command: incus("", "backup", "repo", "kit", r.name, "kit.txt"), run: () => download(kitURL(r), `${r.name}-kit.txt`) }],
 });
 
 /** @type {(r: Repository) => Action} */

@@ -11,7 +11,7 @@ import {
   restoreMissing,
   unreadableTexts,
 } from "../actions/recovery.js";
-import { addRepository, confirmKit, repositoryActions } from "../actions/repositories.js";
+import { addRepository, confirmKit, downloadKit, repositoryActions } from "../actions/repositories.js";
 import { asAPIError, get, path } from "../core/api.js";
 import { isAdministrator, isClustered, needsMember } from "../core/cluster.js";
 import { containerPage } from "../core/containers.js";
@@ -193,6 +193,7 @@ const repositoryTable = (rows) =>
         kind: "actions",
         cell: (r) => [
           !r.kit_confirmed && actionButton(confirmKit(r), { text: "Confirm the recovery kit" }),
+          actionButton(downloadKit(r), { text: "Recovery kit" }),
           repositoryActions(r).map((action) => actionButton(action)),
         ],
       },

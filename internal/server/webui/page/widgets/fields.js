@@ -49,6 +49,17 @@ export const checkField = (name, label, { obstacle, ...attributes } = {}) =>
     <span>${label}${obstacle && html`<small>${obstacle}</small>`}</span>
   </label>`;
 
+/**
+ * TextFileField has the text of the chosen file as its value.
+ * @param {{name: string, label: string, limit: number}} props limit is the number of bytes that are read
+ */
+export function TextFileField({ name, label, limit }) {
+  const [text, setText] = useState("");
+  /** @param {{currentTarget: HTMLInputElement}} event */
+  const read = async ({ currentTarget }) => setText((await currentTarget.files?.[0]?.slice(0, limit).text()) ?? "");
+  return labelled(label, html`<input type="file" required onChange=${read} /><input type="hidden" name=${name} value=${text} />`);
+}
+
 /** @type {(id: string, items: string[][]) => Content} the values, each with its explanation, for the field whose list is id */
 export const suggestions = (id, items) =>
   html`<datalist id=${id}>${items.map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}</datalist>`;
