@@ -10,12 +10,6 @@ import (
 
 // One repository is the default. It supplies the repository and the schedule of each instance and custom volume that lacks its own.
 
-// Features of backups in command version 6.
-const (
-	FeatureBackupInventory Feature = 6 // the ID of every backup is recorded, also after a move of its subject
-	FeatureDefaultBackups  Feature = 6 // the default repository, backups of images, and backups.exclude on disks
-)
-
 // DefaultBackupRepository returns the default repository, if there is one.
 func (v *View) DefaultBackupRepository() (*BackupRepository, bool) {
 	return collect.Find(v.BackupRepositories(), (*BackupRepository).IsDefault)

@@ -109,12 +109,14 @@ const (
 
 // Features of command version 6. It is unreleased, so new features belong here.
 const (
+	FeatureBackupInventory   Feature = 6 // the ID of every backup is recorded, also after a move of its subject
 	FeatureConditionalDelete Feature = 6 // EntityDelete.Expect
 	FeatureConfirmedExpiry   Feature = 6 // after a restore or a recovery, a snapshot does not expire before its member confirms the date
-	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
 	FeatureCopiedVolumes     Feature = 6 // a copy of an instance gets its own custom volumes, which an older member would share
+	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
+	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
-	FeatureTokenLifetime     Feature = 6 // the lifetime of a token cannot be given in months
+	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and Snapshot.ScheduledPart
 )
 
 // Has reports whether every member supports a feature.

@@ -9,9 +9,6 @@ import (
 	"incusd/api"
 )
 
-// FeatureScheduledParts is Snapshot.ScheduledPart.
-const FeatureScheduledParts Feature = 6
-
 // A SnapshotPart is the snapshot of a custom volume that was taken at the same moment as that of an instance. It has a row of its
 // own, and does not know of the instance's snapshot, so it can be renamed, moved or deleted like any other.
 type SnapshotPart struct {
