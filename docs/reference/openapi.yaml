@@ -693,11 +693,62 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/backup-repositories/{name}/kit:
+    get:
+      operationId: backup_repositories_name_kit_get
+      tags: [backup-repositories]
+      summary: Download the recovery kit of a backup repository
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      responses:
+        "200":
+          description: The text of the kit.
+          content:
+            application/octet-stream:
+              schema:
+                type: string
+                format: binary
+        default:
+          $ref: '#/components/responses/Error'
+    post:
+      operationId: backup_repositories_name_kit_post
+      tags: [backup-repositories]
+      summary: Check and confirm a stored recovery kit
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RecoveryKitPost'
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        type: object
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/backup-repositories/{name}/state:
     post:
       operationId: backup_repositories_name_state_post
       tags: [backup-repositories]
-      summary: Confirm, pause, resume, prune or verify a backup repository, or back up the cluster state
+      summary: Act on a backup repository, for example to verify it or to make it the default
       description: 'Access: unrestricted clients.'
       parameters:
         - name: name
@@ -2670,6 +2721,10 @@ paths:
         - name: force
           in: query
           description: Interrupt the instance's exports.
+          schema: {type: boolean}
+        - name: moved
+          in: query
+          description: Fail if it has changed since its transfer to another cluster began.
           schema: {type: boolean}
       responses:
         "202":
@@ -6984,6 +7039,10 @@ paths:
           in: query
           description: Name of the cluster member that the request applies to.
           schema: {type: string}
+        - name: moved
+          in: query
+          description: Fail if it has changed since its transfer to another cluster began.
+          schema: {type: boolean}
       responses:
         "200":
           description: Success.
@@ -9129,7 +9188,7 @@ components:
           type: integer
           format: uint64
     BackupConnection:
-      description: A BackupConnection locates and opens a restic repository. No response contains one.
+      description: A BackupConnection locates and opens a restic repository. Only its recovery kit has it, and no other response.
       type: object
       properties:
         environment:
@@ -9191,9 +9250,9 @@ components:
         name:
           type: string
     BackupRepository:
-      description: A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name and description.
+      description: A BackupRepository is a restic repository outside the cluster. A restricted client sees only its name, its description, and whether it is the default.
       type: object
-      required: [description, config, name, url, id, paused, kit_confirmed, problems]
+      required: [description, config, name, url, id, default, paused, kit_confirmed, problems]
       properties:
         checked_at:
           type: string
@@ -9206,6 +9265,9 @@ components:
           type: object
           additionalProperties:
             type: string
+        default:
+          description: '`default` is true for the repository that backs up everything without a repository or a schedule of its own.'
+          type: boolean
         description:
           type: string
         id:
@@ -9234,6 +9296,10 @@ components:
         url:
           description: '`url` has no credentials. `id` is the one that restic has given the repository.'
           type: string
+        vanished:
+          description: '`vanished` counts the backups that the cluster has not deleted, but that are gone. See RepositoryAcknowledge.'
+          type: integer
+          format: int64
     BackupRepositoryPut:
       description: BackupRepositoryPut is the writable part of a BackupRepository.
       type: object
@@ -9263,8 +9329,14 @@ components:
         data_unknown:
           description: '`data_unknown` is true while the answering member has yet to look for the data of its record, as it does after a restore.'
           type: boolean
+        default_schedule:
+          description: '`default_schedule` is true if `schedule` is that of the default repository. An attached volume that is backed up with its instance has no default schedule.'
+          type: boolean
         excluded:
           type: boolean
+        keep:
+          description: '`keep` is the retention of the backups that `schedule` takes; empty if they all stay.'
+          type: string
         lacks_data:
           description: '`lacks_data` is true for a record whose data were lost with their server.'
           type: boolean
@@ -9276,6 +9348,12 @@ components:
           type: string
         name:
           type: string
+        omitted_disks:
+          description: '`omitted_disks` names the disks with a writable host path that are not excluded. They make the instance''s backups incomplete.'
+          type: array
+          nullable: true
+          items:
+            type: string
         origins:
           description: '`origins` has the subject IDs of the instances or volumes that it was restored from. Their backups count as its own.'
           type: array
@@ -9291,7 +9369,7 @@ components:
         project:
           type: string
         repository:
-          description: '`repository`, `schedule` and `excluded` are the values of its configuration keys.'
+          description: '`repository`, `schedule` and `excluded` are the values of its configuration keys, or else those that the default repository supplies.'
           type: string
         schedule:
           type: string
@@ -9698,6 +9776,11 @@ components:
       properties:
         action:
           type: string
+        kill_after:
+          description: '`kill_after`, if set, kills a container that has not shut down after that many seconds.'
+          type: integer
+          format: int64
+          nullable: true
         mode:
           type: string
     ClusterMemberSysInfo:
@@ -9983,24 +10066,27 @@ components:
           description: '`stale` is true if that member could not reach a leader, and used its local database.'
           type: boolean
     DivergedCopy:
-      description: A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were not replicated.
+      description: A DivergedCopy is another version of an instance's volumes, which is kept until a user recovers or discards it.
       type: object
-      required: [id, instance, project, location, available, volumes, diverged_at, created_at]
+      required: [id, instance, project, location, cause, available, volumes, diverged_at, created_at]
       properties:
         available:
           description: '`available` is false until the member has returned and set the copy aside.'
           type: boolean
+        cause:
+          description: '`cause` is empty before release 0.6.0, which has only takeovers.'
+          type: string
         created_at:
           type: string
           format: date-time
         diverged_at:
-          description: '`diverged_at` is the capture time of the promoted round, and `created_at` the time of the promotion.'
+          description: '`diverged_at` is the capture time of the promoted round, and `created_at` the time of the promotion. For the other causes, both are the time of the copy.'
           type: string
           format: date-time
         id:
           type: string
         instance:
-          description: '`instance` is the name that the instance had at the promotion.'
+          description: '`instance` is the name that the instance had at `created_at`.'
           type: string
         location:
           type: string
@@ -10488,6 +10574,9 @@ components:
           type: string
         name:
           type: string
+        overwrite_shared:
+          description: '`overwrite_shared` lets a restore replace the content of attached volumes that other instances write to. Incus does not have it.'
+          type: boolean
         profiles:
           type: array
           nullable: true
@@ -10690,6 +10779,9 @@ components:
           type: string
         name:
           type: string
+        overwrite_shared:
+          description: '`overwrite_shared` lets a restore replace the content of attached volumes that other instances write to. Incus does not have it.'
+          type: boolean
         profiles:
           type: array
           nullable: true
@@ -10780,6 +10872,11 @@ components:
         instance_only:
           description: '`instance_only` leaves out the snapshots.'
           type: boolean
+        kill_after:
+          description: '`kill_after`, if set, kills a container that has not shut down after that many seconds.'
+          type: integer
+          format: int64
+          nullable: true
         live:
           description: '`live` asks to keep the runtime state of a running container, which is refused. `refresh` permits restarting it instead.'
           type: boolean
@@ -10817,6 +10914,9 @@ components:
           type: boolean
         ephemeral:
           description: '`ephemeral` instances are deleted when they stop.'
+          type: boolean
+        overwrite_shared:
+          description: '`overwrite_shared` lets a restore replace the content of attached volumes that other instances write to. Incus does not have it.'
           type: boolean
         profiles:
           type: array
@@ -10999,6 +11099,12 @@ components:
         refresh:
           description: '`refresh` updates an existing copy.'
           type: boolean
+        refresh_disks:
+          description: '`refresh_disks` names the disk devices of an existing copy whose volumes a refresh replaces by those of the source''s devices of the same names. Incus does not have this field.'
+          type: array
+          nullable: true
+          items:
+            type: string
         refresh_exclude_older:
           description: '`refresh_exclude_older` skips the snapshots that are older than the copy''s newest.'
           type: boolean
@@ -11012,6 +11118,12 @@ components:
         server:
           description: '`server`, if not empty, is the URL of an image server, with its `protocol` and `certificate`.'
           type: string
+        shared_disks:
+          description: '`shared_disks` names the disk devices of a copy that mount their volumes as they are, even if other instances use those. The other writable disks that a new copy has from its source get copies of their volumes; see VolumeOfCopy. Incus does not have this field.'
+          type: array
+          nullable: true
+          items:
+            type: string
         source:
           description: '`source` and `project` name the instance, or INSTANCE/SNAPSHOT, to copy.'
           type: string
@@ -11186,8 +11298,15 @@ components:
       properties:
         action:
           type: string
+        for_move:
+          description: '`for_move` marks a stop as part of a move to another cluster. It then waits and kills as a move does, whatever `timeout` says, and after a failure the instance stays wanted. `kill_after` is that of InstancePost, and requires `for_move`.'
+          type: boolean
         force:
           type: boolean
+        kill_after:
+          type: integer
+          format: int64
+          nullable: true
         stateful:
           type: boolean
         timeout:
@@ -11202,6 +11321,11 @@ components:
         discard:
           description: '`discard` permits the update although it leaves data behind on the root disk.'
           type: boolean
+        kill_after:
+          description: '`kill_after`, if set, kills a container that has not shut down after that many seconds.'
+          type: integer
+          format: int64
+          nullable: true
         source:
           description: '`source` is the new image. The default is the name from which the present image was downloaded.'
           type: object
@@ -11242,6 +11366,9 @@ components:
         name:
           description: '`name` is generated if it is empty.'
           type: string
+        overwrite_shared:
+          description: '`overwrite_shared` lets a restore replace the content of attached volumes that other instances write to. Incus does not have it.'
+          type: boolean
         profiles:
           type: array
           nullable: true
@@ -11986,6 +12113,12 @@ components:
           type: object
           additionalProperties:
             type: string
+        dead_targets:
+          description: '`dead_targets` are the target addresses of an overlay whose instance or NIC was deleted. A new port specification replaces one with such a target if they share a listen port. Incus does not have this field.'
+          type: array
+          nullable: true
+          items:
+            type: string
         description:
           type: string
         listen_address:
@@ -11998,6 +12131,12 @@ components:
           nullable: true
           items:
             $ref: '#/components/schemas/NetworkForwardPort'
+        target_instances:
+          description: '`target_instances` has the URL of the instance at each target address of an overlay. Incus does not have this field.'
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
     NetworkForwardPort:
       description: NetworkForwardPort is a port specification of a forward.
       type: object
@@ -12220,6 +12359,12 @@ components:
           type: string
         name:
           type: string
+        omitted_disks:
+          description: '`omitted_disks` names the disks with a writable host path that the instance had, and that are not excluded. The backup lacks their data, and is therefore incomplete.'
+          type: array
+          nullable: true
+          items:
+            type: string
         pool:
           description: '`pool` is empty for an instance.'
           type: string
@@ -12610,6 +12755,13 @@ components:
           format: int64
         type:
           type: string
+    RecoveryKitPost:
+      description: RecoveryKitPost is the body of POST /1.0/backup-repositories/NAME/kit. It confirms that the kit is stored outside the cluster.
+      type: object
+      properties:
+        kit:
+          description: '`kit` is the text of the stored copy.'
+          type: string
     RemoteCopyPost:
       description: RemoteCopyPost sends an instance, a custom volume, or a snapshot of either to another cluster.
       type: object
@@ -12620,6 +12772,9 @@ components:
         instance_only:
           description: '`instance_only` and `volume_only` omit the snapshots.'
           type: boolean
+        intent:
+          description: '`intent` is IntentCopy or IntentMove; Incus does not have it. Without it, the servers guess, and may refuse to delete a changed source once within two minutes.'
+          type: string
         live:
           description: '`live` is refused for a running container.'
           type: boolean
@@ -12733,6 +12888,11 @@ components:
           description: '`epoch`, if not 0, makes a takeover fail if the Replica has another one.'
           type: integer
           format: uint64
+        kill_after:
+          description: '`kill_after`, if set, lets a switchover kill a container that has not shut down after that many seconds.'
+          type: integer
+          format: int64
+          nullable: true
         skip_readiness:
           description: '`skip_readiness` allows a takeover although the replica lacks a volume, or the holder could not start the container.'
           type: boolean
@@ -13402,6 +13562,11 @@ components:
           nullable: true
           items:
             type: string
+        kill_after:
+          description: '`kill_after`, if set, kills a container that has not shut down after that many seconds.'
+          type: integer
+          format: int64
+          nullable: true
         members:
           description: '`members` has the names of the members to reboot, and of cluster groups as @GROUP. Empty means all members.'
           type: array
