@@ -85,3 +85,18 @@ func TestFileRequestWaitsForTheSwitchOfAnUpdate(t *testing.T) {
 		fixture.Must(t, <-pushed)
 	})
 }
+
+func TestPublishIsRefusedDuringAFileSession(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newUpdateCluster(t, 1)
+		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"})
+		publish := func() error {
+			return c.Owner.Run(c.Context(), "POST", "/1.0/images", map[string]any{"source": map[string]string{"type": "instance", "name": "c1"}})
+		}
+		files := c.openFiles()
+		fixture.RequireMentions(t, publish(), "file session")
+		files.Close()
+		fixture.Must(t, publish())
+		c.openFiles()
+	})
+}

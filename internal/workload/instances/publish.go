@@ -12,7 +12,8 @@ import (
 )
 
 // Publish creates an image from a stopped instance of this member or, if snap is not nil, from that snapshot of it. It returns
-// the fingerprint; see images.Service.Publish. It waits for any other publication.
+// the fingerprint; see images.Service.Publish. It waits for any other publication. The instance must have no file session, and new
+// ones wait until it has been read.
 func (s *Service) Publish(ctx context.Context, id string, snap *state.Snapshot, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
 	if s.publishing.IsFull() {
 		progress("waiting for another image that is being made")
@@ -58,7 +59,17 @@ func (s *Service) Publish(ctx context.Context, id string, snap *state.Snapshot, 
 		if err := r.checkStopped(id, refusal); err != nil {
 			return err
 		}
+		admit, err := r.sessions.keepOut(ctx, id)
+		if err != nil {
+			return cmp.Or(ctx.Err(), errOpenSession(i))
+		}
+		defer admit()
 		return publish(i, rootDir)
 	})
 	return fingerprint, err
+}
+
+func errOpenSession(i *state.Instance) error {
+	return api.Errorf(api.Conflict, "A file session could change the files of instance %q while they are read", i.Name).
+		WithHint("wait for the file transfer or end incus file mount, and try again; or publish a snapshot")
 }
