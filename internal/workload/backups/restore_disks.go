@@ -144,8 +144,7 @@ func (r *instanceRestore) findOwnVolume(view *state.View, from *indexVolume) (*s
 	}
 	namesakes := volumesNamed(view, entities.VolumeAt{Pool: from.Pool, Project: r.caller.Project, Name: from.Name})
 	return collect.Find(namesakes, func(row *state.Entity) bool {
-		users := collect.Filter(view.InstancesOn(row.Home()), func(i *state.Instance) bool { return view.Mounts(i, row) })
-		return len(users) == 1 && users[0].ID == r.existing.ID
+		return view.Mounts(r.existing, row) && len(view.OtherUsers(row, r.existing.ID)) == 0
 	})
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -176,12 +175,6 @@ func (u *imageUpdate) check(ctx context.Context, view *state.View, i *state.Inst
 		return err
 	}
 	return u.admit(ctx, i)
-}
-
-// isOnlyUser reports whether no other instance has a volume of i attached.
-func isOnlyUser(view *state.View, i *state.Instance, volume *state.Entity) bool {
-	attaches := func(other *state.Instance) bool { return other.ID != i.ID && view.Mounts(other, volume) }
-	return !slices.ContainsFunc(view.InstancesOn(i.MemberID), attaches)
 }
 
 // fill creates the new root volume while the container runs, and completes the keys from it.

@@ -41,6 +41,11 @@ func takenVolume(view *state.View, before, next *state.Instance, device map[stri
 	return volume, view.OtherUsers(volume, next.ID)
 }
 
+// isOnlyUser reports whether no other instance has a volume of i attached.
+func isOnlyUser(view *state.View, i *state.Instance, volume *state.Entity) bool {
+	return len(view.OtherUsers(volume, i.ID)) == 0
+}
+
 // nameOne names one of some instances in a message about i, whose client may have no access to other projects.
 func nameOne(others []*state.Instance, i *state.Instance) string {
 	if other, ok := collect.Find(others, func(other *state.Instance) bool { return other.Project == i.Project }); ok {
