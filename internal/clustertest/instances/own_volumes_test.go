@@ -1,6 +1,7 @@
 package instances_test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/state"
@@ -257,6 +259,63 @@ func TestRestoreKeepsTheSafeguardsOfTheInstanceAndOfItsProfiles(t *testing.T) {
 					t.Errorf("the configuration is %v, and the NIC %v", got, devices["eth0"])
 				}
 				fixture.RequireMentions(t, c.Run("DELETE", "/c1", nil), "delete protection")
+			})
+		})
+	}
+}
+
+func TestRestoredProfileDoesNotEndTheBackups(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		profile := api.ProfilesPost{Name: "scratch"}
+		profile.Config = api.ConfigMap{api.BackupsExclude: "true"}
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", "/1.0/profiles", profile, nil))
+		setProfiles := func(names ...string) {
+			fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]any{"profiles": names}, nil))
+		}
+		setProfiles("default", "scratch")
+		c.Snapshot("c1", "excluded")
+		setProfiles("default")
+		fixture.Must(t, c.restore("excluded"))
+		if config, _ := c.Owner.View().Expand(fixture.InstanceRow(c.Owner, "c1")); config[api.BackupsExclude] != "false" {
+			t.Errorf("the configuration is %v", config)
+		}
+	})
+}
+
+func TestDiskThatACopyOrAnImportAddsHidesNoFiles(t *testing.T) {
+	for how, create := range map[string]func(c groupFixture, disk api.ConfigMap) error{
+		"copy": func(c groupFixture, disk api.ConfigMap) error {
+			post := copyOf("test")
+			post.Devices = map[string]api.ConfigMap{"srv": disk}
+			return c.Run("POST", "", post)
+		},
+		"import": func(c groupFixture, disk api.ConfigMap) error {
+			var archive bytes.Buffer
+			fixture.Must(c.T, c.Owner.Client().ExportInstance(c.Context(), "c1", api.InstanceBackupsPost{}, &archive))
+			options := client.ImportOptions{Name: "test", Devices: []string{"data,type=none", "logs,type=none"}}
+			for key, value := range disk {
+				options.Devices = append(options.Devices, "srv,"+key+"="+value)
+			}
+			op, err := c.Owner.Client().ImportInstance(c.Context(), &archive, options)
+			if err == nil {
+				_, err = c.Owner.Client().Wait(c.Context(), op, nil)
+			}
+			return err
+		},
+	} {
+		t.Run(how, func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newGroupFixture(t, fixture.Unprepared)
+				dir := filepath.Join(filepath.Dir(c.files()[0]), "srv")
+				fixture.Must(t, errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "file"), []byte("rows"), 0o600)))
+				fixture.Must(t, c.Owner.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "empty"}, nil))
+				disk := diskOf("empty")
+				disk["path"], disk["readonly"] = "/srv", "true"
+				fixture.RequireMentions(t, create(c, disk), "would hide the files")
+				delete(disk, "readonly")
+				fixture.Must(t, create(c, disk))
+				wantContent(t, c.Owner, "empty", "rows")
 			})
 		})
 	}

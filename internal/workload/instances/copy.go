@@ -65,11 +65,16 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 				return err
 			}
 			parent := state.Subject{ID: i.ID, Pool: root.pool.Name}
-			return s.cfg.Snapshots.CopyInitial(ctx, parent, originals, snapshotCopier(from.view, i, root), nil, func(ids map[string]string) ([]string, error) {
+			err = s.cfg.Snapshots.CopyInitial(ctx, parent, originals, snapshotCopier(from.view, i, root), nil, func(ids map[string]string) ([]string, error) {
 				all := append([]storage.Target{{Pool: root.pool, Volume: root.volume, Snapshots: ids}}, targets...)
 				round, err := from.copyTo(ctx, all, progress.Under(progressCopy))
 				return round.Missing, err
 			})
+			if err != nil {
+				return err
+			}
+			_, had := view.Expand(source)
+			return s.prepareInitialDisks(ctx, i, had)
 		})
 	}, nil
 }

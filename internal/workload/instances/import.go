@@ -39,6 +39,8 @@ type Import struct {
 
 	// sharedDisks names the disks that may mount the volumes of other instances.
 	sharedDisks []string
+	// formerDevices are the expanded devices of Row without the paths that the request has set.
+	formerDevices map[string]map[string]string
 }
 
 // DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
@@ -55,9 +57,13 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 		return nil, adapt.WithOverrideHint(err)
 	}
 	shared := slices.Clone(a.SharedDisks)
+	_, former := view.Expand(i)
 	for name, changes := range a.Devices {
 		if changes["source"] != "" {
 			shared = append(shared, name)
+		}
+		if changes["path"] != "" {
+			former[name] = a.Instance.ExpandedDevices[name]
 		}
 	}
 	if err := checkImportedVolumes(view.View, i, shared); err != nil {
@@ -84,7 +90,9 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 		return nil, err
 	}
 	warnings = append(warnings, unrestorable...)
-	return &Import{Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: warnings, sharedDisks: shared}, nil
+	return &Import{
+		Row: i, Snapshots: snaps, Pool: root.pool, Volume: root.volume, Warnings: warnings, sharedDisks: shared, formerDevices: former,
+	}, nil
 }
 
 // checkImportedVolumes is checkOwnVolumes for a new instance whose volumes cannot be copied.
@@ -199,6 +207,9 @@ func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequest
 		if err := s.cfg.Snapshots.AddInitial(ctx, i.ID, plan.Snapshots, nil); err != nil {
 			return err
 		}
-		return fill()
+		if err := fill(); err != nil {
+			return err
+		}
+		return s.prepareInitialDisks(ctx, i, plan.formerDevices)
 	})
 }

@@ -156,11 +156,12 @@ func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
 	return nil
 }
 
-// prepareImageDisks prepares the disks of an instance that is new from an image.
-func (h *host) prepareImageDisks(ctx context.Context, i *state.Instance) error {
+// prepareInitialDisks prepares the disks of a new instance, once its root volume exists. had are the expanded devices that belong to
+// those files, as in the source of a copy; nil for an image.
+func (h *host) prepareInitialDisks(ctx context.Context, i *state.Instance, had map[string]map[string]string) error {
 	view := h.cfg.Store.Local().View
 	_, devices := view.Expand(i)
-	return diskChange{host: h, view: view, instance: i, has: devices}.carryOver(ctx, false)
+	return diskChange{host: h, view: view, instance: i, had: had, has: devices}.carryOver(ctx, false)
 }
 
 // prepareNewDisks prepares the disks that an update adds. It closes the file sessions of a stopped container, which would keep

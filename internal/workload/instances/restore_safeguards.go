@@ -26,6 +26,9 @@ func keepSafeguards(view *state.View, i, then *state.Instance) {
 			then.Config[key] = value
 		}
 	}
+	if excluded, _ := api.ParseBool(inherited[api.BackupsExclude]); excluded && config[api.BackupsExclude] == "" {
+		then.Config[api.BackupsExclude] = "false" // a restored profile would end the backups
+	}
 	for name, nic := range restored {
 		if current := currentNIC(devices, restored, name); current != nil {
 			if guarded := withNICSafeguards(nic, current); !maps.Equal(guarded, nic) {
