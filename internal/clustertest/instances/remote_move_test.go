@@ -169,3 +169,14 @@ func TestProtectedInstanceIsCopiedToAnotherClusterButNotMoved(t *testing.T) {
 		fixture.Must(t, c.sendInstance("c1", "", false))
 	})
 }
+
+func TestRefreshOfAVolumeIsNotTakenForAMove(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newMovingPair(t)
+		fixture.Must(t, c.sendVolume("copy", ""))
+		source := api.StorageVolumeSource{Pool: "local", Name: "v1", Refresh: true}
+		fixture.Must(t, c.remote.Volume(c.Context(), source, "local", api.StorageVolumesPost{Name: "copy"}))
+		fixture.Must(t, c.write("custom/default_v1"))
+		fixture.Must(t, c.Servers()[0].Do(c.Context(), "DELETE", fixture.CustomVolumes+"/v1", nil, nil))
+	})
+}

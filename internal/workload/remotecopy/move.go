@@ -67,7 +67,7 @@ func (t *departures) drop(id string) {
 }
 
 // watchSource precedes the offer. If the transfer succeeds and has been a move, the subject gets a departure. mayMove says that a
-// transfer without an intent counts as a move even if the target does not say so.
+// transfer without an intent counts as a move unless the target says otherwise.
 func (s *Service) watchSource(ctx context.Context, session *session, view *state.View, id, intent string, mayMove bool) {
 	if intent == api.IntentCopy {
 		return
@@ -76,9 +76,12 @@ func (s *Service) watchSource(ctx context.Context, session *session, view *state
 	ctx, cancel := context.WithTimeout(ctx, offerTimeout-time.Minute) // the target is waiting for the offer
 	defer cancel()
 	d.files, _ = s.stamp(ctx, view, id) // after a failure, the files count as changed
-	session.onCommit = func(moved bool) {
-		if d.declared || mayMove || moved {
+	session.onCommit = func(targetIntent string) {
+		switch {
+		case d.declared, targetIntent == api.IntentMove, targetIntent == "" && mayMove:
 			s.departures.add(id, d)
+		case targetIntent == api.IntentCopy && s.IsPresumedMoved(id): // the earlier transfer has been a copy too
+			s.departures.drop(id)
 		}
 	}
 }
@@ -177,8 +180,11 @@ func errProtected() *api.Error {
 // the source no sign. That client would lift the protection.
 func (s *session) recognizeMove(o *offer, post api.InstancesPost) error {
 	const uuidKey = "volatile.uuid"
-	s.moved = !post.Source.Refresh && post.Config[uuidKey] != "" && post.Config[uuidKey] == o.Instance.Config[uuidKey]
-	if s.moved && o.Protected {
+	if post.Source.Refresh || post.Config[uuidKey] == "" || post.Config[uuidKey] != o.Instance.Config[uuidKey] {
+		return nil
+	}
+	s.targetIntent = api.IntentMove
+	if o.Protected {
 		return errProtected().WithHint("unset security.protection.delete first; for a copy, omit %s", uuidKey)
 	}
 	return nil

@@ -43,8 +43,8 @@ type message struct {
 	Offer *offer `json:"offer,omitempty"`
 	// Committed is the target's only message: the copy is complete and on disk.
 	Committed bool `json:"committed,omitempty"`
-	// Moved accompanies Committed if the copy has taken the identity of the source.
-	Moved bool `json:"moved,omitempty"`
+	// Intent accompanies Committed if the target's request shows that the transfer is a move, or that it is a copy.
+	Intent string `json:"intent,omitempty"`
 	// Error ends the dialogue.
 	Error *api.Error `json:"error,omitempty"`
 }
@@ -137,10 +137,10 @@ type session struct {
 	reported                   sync.Once
 	// failedFirst is set by fail.
 	failedFirst bool
-	// moved is message.Moved. The source may read it once committed is closed.
-	moved bool
+	// targetIntent is message.Intent. The source may read it once committed is closed.
+	targetIntent string
 	// onCommit, if set, is called on the source before either side succeeds.
-	onCommit func(moved bool)
+	onCommit func(targetIntent string)
 }
 
 func (s *session) peer() string {
@@ -276,7 +276,7 @@ func (s *session) handleMessage(data []byte) error {
 		return s.peerError(m.Error)
 	case m.Committed && !wait.IsClosed(s.committed):
 		if s.own.Role == roleSource {
-			s.moved = m.Moved
+			s.targetIntent = m.Intent
 		}
 		close(s.committed)
 	case m.Offer != nil && len(s.offers) == 0:
@@ -304,7 +304,7 @@ func (s *session) awaitOffer(ctx context.Context) (*offer, error) {
 func (s *session) finish(ctx context.Context, err error) error {
 	switch {
 	case err == nil && s.own.Role == roleTarget:
-		_ = s.send(message{Committed: true, Moved: s.moved}) // the copy exists even if the source does not learn of it
+		_ = s.send(message{Committed: true, Intent: s.targetIntent}) // the copy exists even if the source does not learn of it
 		linger(s.closed)
 		return nil
 	case err == nil:
@@ -334,7 +334,7 @@ func (s *session) awaitCommit(ctx context.Context) error {
 	}
 	if wait.IsClosed(s.committed) {
 		if s.onCommit != nil {
-			s.onCommit(s.moved)
+			s.onCommit(s.targetIntent)
 		}
 		return nil
 	}

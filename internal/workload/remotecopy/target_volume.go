@@ -45,6 +45,9 @@ type volumeReceiver struct {
 
 // await returns the offer, and the drafts of its snapshots.
 func (r volumeReceiver) await(ctx context.Context, session *session) (*offer, []state.Snapshot, error) {
+	if r.options.Refresh { // no client moves a volume with a refresh
+		session.targetIntent = api.IntentCopy
+	}
 	o, err := session.awaitOffer(ctx)
 	if err != nil {
 		return nil, nil, err
