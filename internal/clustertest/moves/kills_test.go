@@ -2,6 +2,7 @@ package moves_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -133,6 +134,42 @@ func TestPlannedWorkReportsTheKillThatItsFlagPermits(t *testing.T) {
 		if kills := fixture.Kills(c.Cluster); !strings.HasPrefix(kills, "db: "+stop.cause) || strings.Contains(kills, "\n") {
 			c.t.Errorf("the audit log has %q", kills)
 		}
+	})
+}
+
+func TestKillIsAnEventOnEveryMember(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newEvacuationCluster(t, nil)
+		c.launch("db", "m2", withKey("boot.host_shutdown_timeout", "2"))
+		fixture.SlowShutdowns(c.m2, 0)
+		events, err := c.m1.Listen(c.Context(), api.EventLifecycle)
+		fixture.Must(t, err)
+		c.begin(plannedStops["move"], nil)
+		for e := range events {
+			var info api.EventLifecycleInfo
+			fixture.Must(t, json.Unmarshal(e.Metadata, &info))
+			if info.Action != "instance-killed" {
+				continue
+			}
+			if info.Source != "/1.0/instances/db" || info.Context["cause"] != "move: not shut down after 2 s (boot.host_shutdown_timeout)" {
+				t.Errorf("the event is %+v", info)
+			}
+			return
+		}
+		t.Error("no event has reported the kill")
+	})
+}
+
+func TestMemberThatCannotKillAContainerStaysEvacuated(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newEvacuationCluster(t, nil)
+		c.launch("db", "m2")
+		c.m2.Containers.Unkillable.Store(true)
+		_, err := c.maintain(c.m1, "evacuate", "m2", api.EvacuationForceStop)
+		c.m2.Containers.Unkillable.Store(false)
+		fixture.RequireMentions(t, err, `has not been able to stop "db"`)
+		c.want(c.m2, "evacuated: db*")
+		c.EventuallyWithin(2*time.Minute, "db has stopped", poll.True(func() bool { return len(c.m2.Containers.Running()) == 0 }))
 	})
 }
 

@@ -32,8 +32,8 @@ func (s *Service) LocalStates(ctx context.Context, _ *raftstore.View, _ []*state
 	return s.cfg.Instances.Status.States(ctx, nil, instances.StatusOnly)
 }
 
-// EvacuateAndStop is Evacuate that also waits until the remaining containers have stopped. If one outlasts its timeout, or ctx ends,
-// the member returns to service unless it was evacuated before.
+// EvacuateAndStop is Evacuate that also waits until the remaining containers have stopped. If one outlasts its timeout and may
+// not be killed, or ctx ends, the member returns to service unless it was evacuated before.
 func (s *Service) EvacuateAndStop(ctx context.Context, req Request, states States) (notes []string, err error) {
 	before := s.cfg.Store.Local()
 	if notes, err = s.Evacuate(ctx, req); err != nil {
@@ -44,7 +44,8 @@ func (s *Service) EvacuateAndStop(ctx context.Context, req Request, states State
 	if err == nil {
 		return notes, nil
 	}
-	if m, ok := before.Member(req.Member); ok && m.RunsInstances() && !errors.Is(err, errSuperseded) {
+	givenUp := errors.Is(err, api.NotShutDown) || errors.Is(err, context.Canceled)
+	if m, ok := before.Member(req.Member); ok && m.RunsInstances() && givenUp {
 		if failure := s.cfg.Members.Restore(context.WithoutCancel(ctx), req.Member, req.By); failure != nil {
 			s.cfg.Log.Warn("cannot return a member to service after its evacuation has failed", "member", m.Name, "err", failure)
 		}
@@ -78,8 +79,11 @@ func (s *Service) awaitStops(ctx context.Context, req Request, states States) er
 				return err
 			}
 			begun = time.Now()
-		case !kills && waited >= timeout+stopMargin, waited >= timeout+killMargin:
+		case !kills && waited >= timeout+stopMargin:
 			return instances.ErrNotShutDown(timeout, running...)
+		case waited >= timeout+killMargin: // a host with a hung disk must not return to service
+			return api.Errorf(api.Unavailable, "Member %q has not been able to stop %s", m.Name, instances.Summarize(running)).
+				WithHint("the member stays evacuated, and keeps trying; see incus operation list, and check its disks")
 		}
 		if text := "Stopping " + instances.Summarize(running); text != shown {
 			shown = text

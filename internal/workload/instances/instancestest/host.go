@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"incusd/api"
 	"incusd/internal/host/network"
@@ -34,6 +35,8 @@ type Host struct {
 	OnResize func()
 	// OnKill, if set, is called after a container has been killed, and returns the result of Kill.
 	OnKill func(context.Context) error
+	// Unkillable makes Kill block without effect, as a hung disk does.
+	Unkillable atomic.Bool
 
 	mu         sync.Mutex
 	records    map[string]json.RawMessage
@@ -282,6 +285,10 @@ func (m *Host) Shutdown(ctx context.Context, name string, _ bool) (killed bool, 
 }
 
 func (m *Host) Kill(ctx context.Context, name string) error {
+	if m.Unkillable.Load() {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	m.exit(name, runtime.End{Killed: true})
 	if m.OnKill != nil {
 		return m.OnKill(ctx)
