@@ -264,6 +264,22 @@ func TestRestoreKeepsTheSafeguardsOfTheInstanceAndOfItsProfiles(t *testing.T) {
 	}
 }
 
+func TestRestoreKeepsAContainerPermanent(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		setEphemeral := func(is bool) {
+			fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", "/1.0/instances/c1", map[string]bool{"ephemeral": is}, nil))
+		}
+		setEphemeral(true)
+		c.Snapshot("c1", "trial")
+		setEphemeral(false)
+		fixture.Must(t, c.restore("trial"))
+		if fixture.InstanceRow(c.Owner, "c1").Ephemeral {
+			t.Error("the next stop would delete the container")
+		}
+	})
+}
+
 func TestRestoredProfileDoesNotEndTheBackups(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newGroupFixture(t, fixture.Unprepared)

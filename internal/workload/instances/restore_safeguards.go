@@ -16,6 +16,7 @@ import (
 // Earlier schedules and retentions could delete the replica or expire backups, so only the current ones count. An earlier protection
 // or ACL that i lacks returns, together with the devices and the files that it has guarded.
 func keepSafeguards(view *state.View, i, then *state.Instance) {
+	then.Ephemeral = then.Ephemeral && i.Ephemeral // otherwise the next stop would delete a container that was made permanent
 	config, devices := view.Expand(i)
 	maps.DeleteFunc(then.Config, func(key, _ string) bool {
 		return api.IsSafeguardKey(key) && (config[key] != "" || !strings.HasPrefix(key, "security."))

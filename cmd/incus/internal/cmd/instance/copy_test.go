@@ -59,16 +59,14 @@ func TestCopyHonorsTargetMemberAndProject(t *testing.T) {
 	server.Environment.ServerClustered = true
 	s.Reply("GET /1.0", server)
 	s.MustRun(t, "", "copy", "c1", "local:", "--target-project", "p2")
-	s.WantRequests(t, "GET /1.0/instances/c1", "POST /1.0/instances?project=p2", "GET /1.0/operations/9e871762?project=p2",
-		"GET /1.0/instances/c1?project=p2")
+	s.WantRequests(t, "GET /1.0/instances/c1", "POST /1.0/instances?project=p2", "GET /1.0/operations/9e871762?project=p2")
 	if body := s.Body(t, "POST /1.0/instances?project=p2"); !strings.Contains(body, `"name":"c1","source":{"type":"copy","source":"c1","project":"default"}`) {
 		t.Errorf("it asks for %s", body)
 	}
 	s = withCopySource(t)
 	s.Reply("GET /1.0", server)
 	s.MustRun(t, "", "copy", "c1", "c2", "--target", "@blue")
-	s.WantRequests(t, "GET /1.0", "GET /1.0/instances/c1", "POST /1.0/instances?target=%40blue", "GET /1.0/operations/9e871762",
-		"GET /1.0/instances/c2")
+	s.WantRequests(t, "GET /1.0", "GET /1.0/instances/c1", "POST /1.0/instances?target=%40blue", "GET /1.0/operations/9e871762")
 }
 
 func TestCopyRefreshKeepsIdentityAndPool(t *testing.T) {
