@@ -116,7 +116,7 @@ const (
 	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
 	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
-	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and Snapshot.ScheduledPart
+	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 )
 
 // Has reports whether every member supports a feature.

@@ -133,7 +133,9 @@ func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {
 		if s.Phase != SnapshotCreating && s.Phase != SnapshotCreated || (s.Instance == nil) != (p.Instance == nil) {
 			return nil, badRequest("Snapshot %.80q does not fit %s", s.Name, p)
 		}
-		s.Run, s.ScheduledPart = time.Time{}, false
+		if !b.Recovered || !tx.has(FeatureScheduledParts) { // the schedule of another parent has taken it
+			s.Run, s.ScheduledPart = time.Time{}, false
+		}
 		s.ExpiryUnconfirmed = false
 		s.Size = adoptedSize(p, s.Size)
 		if s.CreatedAt.IsZero() {

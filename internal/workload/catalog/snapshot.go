@@ -19,6 +19,10 @@ type snapshotRecord struct {
 	ExpiresAt    time.Time `json:"expires_at,omitzero"`
 	CopiedFrom   string    `json:"copied_from,omitempty"`
 	ImportedFrom []string  `json:"imported_from,omitempty"`
+	// Run, Startup and ScheduledPart mark a scheduled snapshot, so that the newest one does not expire after a recovery.
+	Run           time.Time `json:"run,omitzero"`
+	Startup       bool      `json:"startup,omitempty"`
+	ScheduledPart bool      `json:"scheduled_part,omitempty"`
 	// Parts are the snapshots of custom volumes that were taken with that of an instance.
 	Parts []partRecord `json:"parts,omitempty"`
 	// Instance is nil for the snapshot of a custom volume. It has no RootDisk.
@@ -38,6 +42,7 @@ func recordOfSnapshot(s *state.Snapshot) *record {
 		Key: snapshotKey(s.ID), ID: s.ID, Pool: s.Pool, Project: s.Project, Name: s.Name, Description: s.Description, Config: s.Config, CreatedAt: s.CreatedAt,
 		Snapshot: &snapshotRecord{Parent: s.Parent, ExpiresAt: s.ExpiresAt, CopiedFrom: s.CopiedFrom, ImportedFrom: s.ImportedFrom},
 	}
+	r.Snapshot.Run, r.Snapshot.Startup, r.Snapshot.ScheduledPart = s.Run, s.Startup, s.ScheduledPart
 	r.Snapshot.Parts = collect.Map(s.Parts, func(part state.SnapshotPart) partRecord { return partRecord(part) })
 	if i := s.Instance; i != nil {
 		r.Snapshot.Instance = &instanceRecord{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}
@@ -55,6 +60,9 @@ func (p *planner) snapshotRow(u *unknownVolume) state.Snapshot {
 		ID: u.volume.ID, Name: r.Name, Description: r.Description, Config: r.Config, CreatedAt: r.CreatedAt, ExpiresAt: r.Snapshot.ExpiresAt,
 		CopiedFrom: r.Snapshot.CopiedFrom, ImportedFrom: r.Snapshot.ImportedFrom,
 		Parts: collect.Map(r.Snapshot.Parts, func(part partRecord) state.SnapshotPart { return state.SnapshotPart(part) }),
+	}
+	if p.view.Has(state.FeatureScheduledParts) {
+		s.Run, s.Startup, s.ScheduledPart = r.Snapshot.Run, r.Snapshot.Startup, r.Snapshot.ScheduledPart
 	}
 	if i := r.Snapshot.Instance; i != nil {
 		s.Instance = &state.InstanceSnapshot{Architecture: i.Architecture, Ephemeral: i.Ephemeral, Profiles: i.Profiles, Devices: i.Devices, Image: i.Image, LastUsedAt: i.LastUsedAt}
