@@ -2,6 +2,7 @@ package install
 
 import (
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -59,6 +60,23 @@ func TestPurgeKeepsPoolsThatHaveData(t *testing.T) {
 			}
 		})
 	}
+}
+
+//test:long
+func TestPurgeKeepsAPublishedImage(t *testing.T) {
+	servers.NeedContainers(t)
+	s := servers.New(t, binaries.Dir, 1)[0]
+	s.Start()
+	s.Incus("storage", "create", "local", "dir")
+	s.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	s.Incus("create", "tiny", "web", "-s", "local")
+	s.Incus("publish", "web", "--alias", "golden")
+	s.Incus("delete", "web")
+	fingerprint := strings.TrimSpace(s.Incus("image", "list", "golden", "-c", "F", "-f", "csv"))
+
+	purgeDirectory(s)
+	s.Start()
+	s.Incus("image", "import", filepath.Join(s.Dir, "images", fingerprint, "image"))
 }
 
 // purgeDirectory stops a server, and runs the package's script postrm on its state directory. It returns the script's output.
