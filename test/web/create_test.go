@@ -85,8 +85,8 @@ func runProtectedApplication(s *servers.Server, b *browser, image []string) {
 	b.fill(image...)
 	b.fill("name=shop", "directory=/data", "publish", "port=80", "listenPort=8088", "protect", "backup")
 	b.confirm("Create shop")
-	want(s, "RUNNING,shop-data,tcp:0.0.0.0:8088,1m,@daily",
-		"list shop -f csv -c s,devices:data.source,devices:port-8088.listen,replication.interval,backups.schedule")
+	want(s, "RUNNING,shop-data,tcp:0.0.0.0:8088,1m,,", // the default schedule needs no keys
+		"list shop -f csv -c s,devices:data.source,devices:port-8088.listen,replication.interval,backups.schedule,backups.keep")
 	b.sees(".facts", `(?s)Published at\s+m1, port 8088/tcp.*Replica\s+replicated, on m2\s+Backup\s+\d+ \w+ ago`)
 	b.follow("containers/default/shop/backups")
 	b.sees("tbody", "local/shop-data")

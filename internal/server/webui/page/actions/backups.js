@@ -1,7 +1,7 @@
 // Actions on the backups of containers in a repository.
 
 import { get, path } from "../core/api.js";
-import { needsMember, needsQuorum } from "../core/cluster.js";
+import { isAdministrator, needsMember, needsQuorum } from "../core/cluster.js";
 import { attachedVolumes, setting } from "../core/containers.js";
 import { date, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
@@ -23,18 +23,22 @@ import { replacement, restoreFlags, volumeNames } from "./snapshots.js";
 /** @import {Target} from "./configuration.js" */
 
 export const defaultSchedule = "@daily";
-export const defaultRetention = "daily=7 weekly=4";
+export const defaultRetention = "daily=7 weekly=4 monthly=6";
 
 export const deadMemberAdvice =
   "Start that server if you can. If it is lost, remove the member, and then restore what is missing under Backups. " +
   "A copy of a backup works at once.";
 
-/** @param {Repository[]} repositories */
-export const writable = (repositories) => repositories.filter((repository) => !repository.paused).map((repository) => repository.name);
+/** @type {(repositories: Repository[]) => string[]} the names of those that accept backups, the default first */
+export const writable = (repositories) =>
+  repositories
+    .filter((repository) => !repository.paused)
+    .toSorted((a, b) => Number(b.default) - Number(a.default))
+    .map((repository) => repository.name);
 
 /** @type {(repositories: Repository[], project: Project | undefined) => string} */
 export const needsRepository = (repositories, project) =>
-  needsPermission(project, "restricted.backups") ||
+  (isAdministrator() ? "" : needsPermission(project, "restricted.backups")) ||
   (writable(repositories).length > 0 ? "" : "No repository accepts backups. An administrator adds one under Backups.");
 
 /** @type {(task: Task, status: BackupStatus, repository: string) => Promise<unknown>} */

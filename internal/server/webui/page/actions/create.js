@@ -31,10 +31,12 @@ import { attachable, createVolumeStep, volumeURL } from "./volumes.js";
  * @property {string} pool of the root disk
  * @property {Volume[]} volumes those that the project can attach
  * @property {Network} [network] the managed network of the container
+ * @property {string} [defaultRepository] its schedule backs up the container, which then needs no keys for that
  */
 
-/** @type {(values: Values) => Config} */
-function configOf({ cpus, memory, autostart, environment, protect, failover, backup, repository }) {
+/** @type {(values: Values, defaultRepository: string | undefined) => Config} */
+function configOf({ cpus, memory, autostart, environment, protect, failover, backup, repository }, defaultRepository) {
+  const needsSchedule = defaultRepository ? undefined : backup;
   const variables = Object.entries(parsePairs(environment)).map(([name, value]) => [`environment.${name}`, value]);
   const all = {
     "limits.cpu": cpus?.trim(),
@@ -43,9 +45,9 @@ function configOf({ cpus, memory, autostart, environment, protect, failover, bac
     ...Object.fromEntries(variables),
     "replication.interval": protect && defaultInterval,
     "replication.failover": failover && "auto",
-    "backups.repository": backup && repository,
-    "backups.schedule": backup && defaultSchedule,
-    "backups.keep": backup && defaultRetention,
+    "backups.repository": needsSchedule && repository,
+    "backups.schedule": needsSchedule && defaultSchedule,
+    "backups.keep": needsSchedule && defaultRetention,
   };
   return withoutEmpty(all);
 }
@@ -67,12 +69,12 @@ function newVolumeName({ container: c, volumes }) {
 }
 
 /** @type {(draft: Draft, data?: Config) => Step} data is the disk of an existing volume */
-function createStep({ values, container: c, images, inherited }, data) {
+function createStep({ values, container: c, images, inherited, defaultRepository }, data) {
   const { pool, network, target, disk, profile, description } = values;
   const [rootName = "root", root] = pool ? ["root", { type: "disk", path: "/", pool }] : rootDisk(inherited);
   const profiles = profile ? ["default", profile] : undefined;
   const { source, argument, preamble } = imageSource(values, images);
-  const config = configOf(values);
+  const config = configOf(values, defaultRepository);
   const devices = {
     ...((pool || disk) && { [rootName]: { ...root, ...withoutEmpty({ size: disk }) } }),
     ...(network && { eth0: { type: "nic", name: "eth0", network } }),
@@ -152,7 +154,7 @@ function sshKeyStep(c, key) {
  * @type {(draft: Draft) => Step[]}
  */
 export function createSteps(draft) {
-  const { directory = "", sshKey = "", publish, backup, repository = "" } = draft.values;
+  const { directory = "", sshKey = "", publish, backup, repository = draft.defaultRepository ?? "" } = draft.values;
   return [
     withData(draft, directory.trim()),
     ...(publish ? [publishStep(draft.container, draft.network, draft.values)] : []),

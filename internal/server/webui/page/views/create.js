@@ -62,14 +62,18 @@ function needsVolumesMember(draft) {
   return kept && target && target !== kept.location ? `${kept.name} is on ${kept.location}. Choose that member, or another volume.` : "";
 }
 
+/** @type {(defaultRepository: string | undefined) => string} */
+const backupLabel = (defaultRepository) =>
+  defaultRepository
+    ? `Back up to ${defaultRepository} now, before the first scheduled backup`
+    : `Back up now and daily, and keep ${retentionText(defaultRetention)}`;
+
 /** @type {(draft: Draft, project: Project, repositories: Repository[]) => Content[]} */
-const safetyFields = ({ values }, project, repositories) => [
+const safetyFields = ({ values, defaultRepository }, project, repositories) => [
   checkField("protect", "Keep a replica on another member", { obstacle: needsHolder() }),
   values.protect && checkField("failover", "Fail over automatically"),
-  checkField("backup", `Back up now and daily, and keep ${retentionText(defaultRetention)}`, {
-    obstacle: needsRepository(repositories, project),
-  }),
-  values.backup && choiceField("repository", "Repository", writable(repositories)),
+  checkField("backup", backupLabel(defaultRepository), { obstacle: needsRepository(repositories, project) }),
+  values.backup && !defaultRepository && choiceField("repository", "Repository", writable(repositories)),
 ];
 
 /** @type {(inherited: string | undefined, names: string[]) => (string | [string, string])[]} */
@@ -103,6 +107,7 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
     volumes: attachable(project, volumes),
     pool: values.pool || inheritedPool || "",
     network: networks.find((network) => network.name === (values.network || inheritedNetwork)),
+    defaultRepository: repositories.find((repository) => repository.default && !repository.paused)?.name,
   };
   const steps = createSteps(draft);
 
