@@ -47,7 +47,7 @@ func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 	want(s, key, "file pull page/root/.ssh/authorized_keys -")
 	b.follow("forwards")
 	b.follow("forwards/net0/192.0.2.50")
-	b.sees("[aria-label=Ports] tbody", `8080/tcp\s+10\.7\.0\.\d+ \(\w+\)\s+80\s[^$]*8081/tcp\s+10\.7\.0\.\d+ \(\w+\)\s+80\s`)
+	b.sees("[aria-label=Ports] tbody", `8080/tcp\s+10\.7\.0\.\d+\s+80\s+shell\s[^$]*8081/tcp\s+10\.7\.0\.\d+\s+80\s+page\s`)
 
 	b.visit("create")
 	b.fill("name=other", "network:net0", "publish", "port=22", "address=192.0.2.51")
