@@ -32,7 +32,8 @@ func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 	if !strings.Contains(said, "shell-data size=1GiB --target m1") {
 		t.Errorf("the volume is not created on the container's member: %s", said)
 	}
-	b.fill("name=page", "listenPort=8081")
+	// The form may have seen shell-data before its attachment, and then has dropped the size for that kept volume.
+	b.fill("name=page", "listenPort=8081", "size/amount=1")
 	b.confirm("Create page")
 	b.sees(".facts", `Addresses\s+10\.7\.0\.`)
 	b.sees(".facts", `Published at\s+192\.0\.2\.50, port 8081/tcp\n`)
