@@ -76,10 +76,7 @@ func (tx *readTx) checkUnreplicated(i *Instance, devices map[string]map[string]s
 
 // isShared reports whether another instance than i mounts a custom volume.
 func (tx *readTx) isShared(e *Entity, i *Instance) bool {
-	view := tx.view()
-	return slices.ContainsFunc(view.InstancesOn(e.Home()), func(other *Instance) bool {
-		return other.ID != i.ID && other.Phase != InstanceDeleting && view.Mounts(other, e)
-	})
+	return len(tx.view().OtherUsers(e, i.ID)) > 0
 }
 
 func errSharedReplica(e *Entity) error {

@@ -222,24 +222,32 @@ func (v *View) ExpiredSnapshots(now time.Time) (expired []*Snapshot) {
 	rows, err := v.txn.Get(snapshotTable.name, "expiry")
 	must(err)
 	for obj := rows.Next(); obj != nil && !obj.(*Snapshot).ExpiresAt.After(now); obj = rows.Next() {
-		if s := obj.(*Snapshot); !s.IsScheduled() || hasSuccessor(v.txn, s) {
+		if s := obj.(*Snapshot); !v.isNewestOfSchedule(s) {
 			expired = append(expired, s)
 		}
 	}
 	return expired
 }
 
-// hasSuccessor reports whether the schedule that took s has completed a newer snapshot. A volume can have snapshots of two
+// isNewestOfSchedule reports whether a schedule has taken s, and has completed no newer snapshot. A volume can have snapshots of two
 // schedules: its own, and that of its instance.
-func hasSuccessor(txn *memdb.Txn, s *Snapshot) bool {
-	rows, err := txn.GetReverse(snapshotTable.name, "age_prefix", s.Parent+separator)
+func (v *View) isNewestOfSchedule(s *Snapshot) bool {
+	parent, _ := v.Subject(s.Parent)
+	// A copy or an import does not tell how its snapshots were taken, so they count for the schedule that came with them.
+	isOfSchedule := func(s *Snapshot) bool {
+		return s.IsScheduled() || len(s.Origins()) > 0 && !s.ExpiresAt.IsZero() && parent.Config["snapshots.schedule"] != ""
+	}
+	if !isOfSchedule(s) {
+		return false
+	}
+	rows, err := v.txn.GetReverse(snapshotTable.name, "age_prefix", s.Parent+separator)
 	must(err)
 	for obj := rows.Next(); obj != nil && obj.(*Snapshot).ID != s.ID; obj = rows.Next() {
-		if newer := obj.(*Snapshot); newer.Phase == SnapshotCreated && newer.IsScheduled() && newer.ScheduledPart == s.ScheduledPart {
-			return true
+		if newer := obj.(*Snapshot); newer.Phase == SnapshotCreated && isOfSchedule(newer) && newer.ScheduledPart == s.ScheduledPart {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 // SnapshotURL returns a snapshot's URL in the API. That of a volume's snapshot does not name the member.

@@ -289,3 +289,46 @@ func TestScheduledSnapshotsHaveTheOwnVolumesAndTheNewestStays(t *testing.T) {
 		})
 	}
 }
+
+func TestScheduleWithoutRoomForTheVolumesSavesTheRootDiskAndWarns(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		patch := func(path string, config api.ConfigMap) {
+			t.Helper()
+			fixture.Must(t, c.Owner.Do(c.Context(), "PATCH", path, map[string]any{"config": config}, nil))
+		}
+		c.setDevice("c1", "root", api.ConfigMap{"type": "disk", "path": "/", "pool": "local", "size": "1GiB"})
+		patch(fixture.CustomVolumes+"/data", api.ConfigMap{"size": "1GiB", "snapshots.schedule": "@never"})
+		patch(fixture.CustomVolumes+"/logs", api.ConfigMap{"size": "50GiB"})
+		patch("/1.0/projects/default", api.ConfigMap{"limits.disk": "70GiB"})
+		c.Set(api.ConfigMap{"snapshots.schedule": "* * * * *"})
+		for range 2 {
+			c.Advance(time.Minute)
+			if warnings := c.Owner.View().OpenWarnings(state.WarnSchedule); len(warnings) != 1 || !strings.Contains(warnings[0].Message, "only the root disk") {
+				t.Fatalf("the warnings are %+v", warnings)
+			}
+		}
+		if n := c.Owner.View().SnapshotCount(fixture.InstanceRow(c.Owner, "c1").ID); n != 2 {
+			t.Errorf("two runs have taken %d snapshots", n)
+		}
+		patch(fixture.CustomVolumes+"/logs", api.ConfigMap{"snapshots.schedule": "@never"})
+		c.Advance(90 * time.Second)
+		if len(c.Owner.View().OpenWarnings(state.WarnSchedule)) > 0 {
+			t.Error("the warning outlasts a complete run")
+		}
+	})
+}
+
+func TestCopyKeepsTheNewestSnapshotOfItsSchedule(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		c.Set(api.ConfigMap{"snapshots.schedule": "* * * * *", "snapshots.expiry": "3M"})
+		c.Advance(2 * time.Minute)
+		fixture.Must(t, c.power("c1", "stop"))
+		c.MustRun("POST", "", api.InstancesPost{Name: "c2", Source: api.InstanceSource{Type: "copy", Source: "c1"}})
+		c.Advance(4 * time.Minute)
+		if left := c.Owner.View().Snapshots(fixture.InstanceRow(c.Owner, "c2").ID); len(left) != 1 || left[0].Name != "snap1" {
+			t.Errorf("the copy has %d snapshots, want only snap1", len(left))
+		}
+	})
+}

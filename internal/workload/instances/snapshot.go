@@ -3,6 +3,7 @@ package instances
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -90,7 +91,15 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 		parent, _ := view.Subject(volume.ID)
 		return isOnlyUser(view, i, volume) && !strings.EqualFold(parent.Config["snapshots.schedule"], "@never")
 	}
-	return reader.snapshotGroup(ctx, view, i, include, req)
+	name, err := reader.snapshotGroup(ctx, view, i, include, req)
+	if !errors.Is(err, api.ProjectLimit) && !errors.Is(err, api.DiskFull) {
+		return name, err
+	}
+	name, rootErr := reader.snapshotGroup(ctx, view, i, noVolumes, req) // a large volume must not end the snapshots of the root disk
+	if rootErr != nil {
+		return "", rootErr
+	}
+	return name, fmt.Errorf("%w: %v. To leave out a volume, set its snapshots.schedule to @never", snapshots.ErrWithoutVolumes, err)
 }
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.

@@ -23,6 +23,9 @@ const (
 	runTimeout = 6 * time.Hour
 )
 
+// ErrWithoutVolumes is wrapped by a Taker that has taken an instance's snapshot, but had no room for those of its volumes.
+var ErrWithoutVolumes = errors.New("only the root disk was saved")
+
 // A run is the state of a parent's scheduled run that is in progress or has failed.
 type run struct {
 	active bool
@@ -30,6 +33,8 @@ type run struct {
 	failure string
 	config  map[string]string
 	retry   controller.ScheduleRetry
+	// isPartial is true after ErrWithoutVolumes. The run counts, and its warning stays until the next one.
+	isPartial bool
 }
 
 // A scheduler starts the runs that are due, and keeps this member's warnings about failed ones.
@@ -65,7 +70,8 @@ func (s scheduler) pass(ctx context.Context, view *state.View) {
 	s.mu.Lock()
 	for id, r := range s.runs {
 		parent, _ := view.Subject(id)
-		if !r.active && !undecided[id] && !wantsStartup(parent) { // the schedule has changed, or is no longer in force
+		lacksVolumes := r.isPartial && parent.MemberID == s.cfg.Store.ID() && parent.Config["snapshots.schedule"] != ""
+		if !r.active && !undecided[id] && !wantsStartup(parent) && !lacksVolumes { // the schedule has changed, or is no longer in force
 			delete(s.runs, id)
 		} else if r.failure != "" {
 			failures[id] = r.failure
@@ -111,6 +117,9 @@ func (s *Service) finish(parent state.Subject, err error) {
 		if warnings.Open(s.cfg.Store.Local().View, s.problem(parent, "")) != nil {
 			s.Trigger()
 		}
+	case errors.Is(err, ErrWithoutVolumes):
+		s.runs[parent.ID] = run{failure: failureText(parent, err), isPartial: true}
+		s.Trigger()
 	case errors.Is(err, api.PreconditionFail): // the schedule has changed or advanced meanwhile; the next pass sees that
 		r.active = false
 		s.runs[parent.ID] = r
