@@ -197,6 +197,28 @@ func TestRebuiltClusterBacksUpNothingEmptyAndGetsItsImagesBack(t *testing.T) {
 	})
 }
 
+func TestImageThatARebuildCannotRestoreIsReported(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newEmptyCluster(t, 1)
+		c.addRepository(nil)
+		fingerprint := clustertest.ImportImage(t, c.first)
+		c.Restic.SetHook(func(_ context.Context, method string, _ restic.Repository) error {
+			return map[string]error{"Backup": api.Errorf(api.DiskFull, "the repository is full")}[method]
+		})
+		c.skip(0)
+		backup, err := c.first.Backup(c.Context())
+		c.must(err)
+
+		c.first.Kill()
+		c.use(c.AddServer(clustertest.WithRealPools, clustertest.WithClock(c.now)))
+		c.must(c.first.Restore(c.Context(), backup, "m1", c.first.Address(), "local=dir"))
+		c.skip(time.Minute)
+		if warning := c.warning(state.WarnBackupRepository); !strings.Contains(warning, "no member has either, such as "+fingerprint[:12]) {
+			t.Errorf("the warning is %q", warning)
+		}
+	})
+}
+
 func TestImageThatCannotBeBackedUpIsReported(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)

@@ -242,6 +242,11 @@ func RepositoryProblems(view *state.View, r *state.BackupRepository, now time.Ti
 			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause", api.Counted(len(late), "image"), late[0].Fingerprint)
 		}
 	}
+	isUnsaved := func(i *state.Image) bool { return r.IsDefault() && !view.HasRecordedBackup(r, i.Fingerprint) }
+	if lost := collect.Filter(lostImages(view), isUnsaved); len(lost) > 0 {
+		add(true, "it lacks %s that no member has either, such as %.12s; import or delete each",
+			api.Counted(len(lost), "image"), lost[0].Fingerprint)
+	}
 	add(!r.KitConfirmed, "store its recovery kit outside the cluster, and then run: incus backup repo confirm %s --kit FILE", r.Name)
 	return problems
 }
