@@ -97,7 +97,8 @@ func (s *Service) suspectReplica(ctx context.Context, m *state.Move, failure err
 	}
 	s.cfg.Replicas.ReportDifference(ctx, m.Subject(), failure)
 	return api.Errorf(api.CopyDiffers, "%s", api.AsError(failure).Message).
-		WithHint("the source is intact. Repair the replica with incus replica verify %s, then try again", nameOf(s.cfg.Store.Local().View, m.Volumes[0]))
+		WithHint("the source is unchanged, but either member may have the damaged files. Run incus replica verify %s, which keeps both "+
+			"versions, then try again", nameOf(s.cfg.Store.Local().View, m.Volumes[0]))
 }
 
 // seedReplica turns the volumes that a move to the holder has left on its source into the base of the reversed replication.
