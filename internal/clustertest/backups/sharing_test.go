@@ -1,6 +1,7 @@
 package backups_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -51,5 +52,22 @@ func TestRestoreKeepsSafeguardsAndNamesTheDevicesThatItDetaches(t *testing.T) {
 		if config["security.protection.delete"] != "true" || config["snapshots.schedule"] != "@daily" || volume.Config["snapshots.schedule"] != "@weekly" {
 			t.Errorf("the instance has the configuration %v, and its volume %v", config, volume.Config)
 		}
+	})
+}
+
+func TestRestoreOfAFormerCopyDoesNotAdviseARollbackOfTheOriginal(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		source := api.InstanceSource{Type: "copy", Source: "web", SharedDisks: []string{"data"}}
+		c.must(c.first.Run(c.Context(), "POST", "/1.0/instances", api.InstancesPost{Name: "twin", Source: source}))
+		b := c.backUp("twin")
+		c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "own"}, nil))
+		disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "own", "path": "/data"}
+		c.must(c.first.Do(c.Context(), "PATCH", "/1.0/instances/twin", map[string]any{"devices": map[string]any{"data": disk}}, nil))
+
+		var warnings []string
+		c.api = c.first.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
+		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
+		fixture.RequireMentions(t, fmt.Errorf("%q", warnings), "belongs to another instance", "--volume local/data "+b.ID[:8]+" --as NAME")
 	})
 }

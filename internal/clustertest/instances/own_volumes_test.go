@@ -336,3 +336,34 @@ func TestDiskThatACopyOrAnImportAddsHidesNoFiles(t *testing.T) {
 		})
 	}
 }
+
+func TestSnapshotOfACloneDoesNotAttachADetachedVolumeOfItsOriginal(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		c.Snapshot("c1", "attached")
+		var put api.InstancePut
+		fixture.Must(t, c.Owner.Do(c.Context(), "GET", "/1.0/instances/c1", nil, &put))
+		delete(put.Devices, "logs")
+		c.MustRun("PUT", "/c1", put)
+		c.MustRun("POST", "", copyOf("clone"))
+		fixture.RequireMentions(t, c.Run("PUT", "/clone", api.InstancePut{Restore: "attached"}), `another instance, whose volume "logs"`)
+		c.MustRun("PUT", "/clone", api.InstancePut{Restore: "attached", DiskOnly: true})
+		fixture.Must(t, c.restore("attached"))
+		c.requireSource("c1", "logs", "logs")
+	})
+}
+
+func TestRestoreKeepsTheExclusionOfAHostPath(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		disk := api.ConfigMap{"type": "disk", "source": t.TempDir(), "path": "/media"}
+		c.setDevice("c1", "media", disk)
+		c.Snapshot("c1", "included")
+		disk[api.BackupsExclude] = "true"
+		c.setDevice("c1", "media", disk)
+		fixture.Must(t, c.restore("included"))
+		if got := fixture.InstanceRow(c.Owner, "c1").Devices["media"]; !maps.Equal(got, disk) {
+			t.Errorf("the disk is %v", got)
+		}
+	})
+}

@@ -121,6 +121,11 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 		})
 	case replacesInstance && view.Mounts(r.existing, row):
 		r.replaced[row.ID] = r.volume(from)
+	case replacesInstance && len(view.OtherUsers(row, r.existing.ID)) > 0:
+		const format = "the volume %+q belongs to another instance now, so neither it nor the volume in its place is restored; " +
+			"to get its backup: incus backup restore --volume %s/%s %.8s --as NAME"
+		warn(ctx, format, row.Name, row.Pool, row.Name, r.backup.ID)
+		return volume, row.CheckFilled()
 	default:
 		// A volume that was restored just before its instance needs no remark.
 		if replacesInstance || r.existing == nil && row.ID == from.ID {

@@ -65,11 +65,13 @@ func (h *host) replacementFrom(view *state.View, i *state.Instance, snap *state.
 		return with, nil
 	}
 	var parts []*state.Snapshot
-	with.Settings, parts, err = resolveDisks(view, i, snap)
+	if with.Settings, parts, err = resolveDisks(view, i, snap); err != nil {
+		return with, err
+	}
 	for _, part := range parts {
 		with.Volumes[part.Parent] = h.cloneOf(part)
 	}
-	return with, err
+	return with, checkForeignDisks(view, i, with.Settings)
 }
 
 func (h *host) cloneOf(snap *state.Snapshot) storage.Creator {

@@ -37,6 +37,12 @@ func keepSafeguards(view *state.View, i, then *state.Instance) {
 			}
 		}
 	}
+	for name, disk := range restored {
+		excluded := devices[name][api.BackupsExclude]
+		if disk["type"] == "disk" && disk["source"] == devices[name]["source"] && excluded != "" && excluded != disk[api.BackupsExclude] {
+			collect.Put(&then.Devices, name, collect.Merge(disk, map[string]string{api.BackupsExclude: excluded}))
+		}
+	}
 }
 
 // currentNIC returns the NIC among the current devices that a restored device replaces: the one of its name, or else one on its network

@@ -98,6 +98,21 @@ func followDisks(view *state.View, i *state.Instance, snap *state.Snapshot, devi
 	}
 }
 
+// checkForeignDisks refuses the snapshot of another instance, with resolved disks, if it would give i a volume to write to that i does
+// not have. Nobody need use that volume now: its instance may have detached it.
+func checkForeignDisks(view *state.View, i *state.Instance, snap *state.Snapshot) error {
+	if len(snap.Origins()) == 0 {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(snap.Instance.Devices)) {
+		if volume, _ := takenVolume(view, i, i, snap.Instance.Devices[name]); volume != nil {
+			return api.Errorf(api.InUse, "The snapshot %q was taken of another instance, whose volume %q it would attach", snap.Name, volume.Name).
+				WithHint("first attach the right volume as the disk %+.80q, or restore only the files with --diskonly", name)
+		}
+	}
+	return nil
+}
+
 // keepOwnVolumes changes the disks of the restored row then that would begin to write to the volumes of other instances. They keep the
 // volume that they have in i, if any.
 func keepOwnVolumes(view *state.View, i, then *state.Instance) {
@@ -159,6 +174,8 @@ func detachWarnings(view *state.View, i, next *state.Instance) []string {
 		case stays, isDetached(device), device["type"] == "disk" && device["path"] == "/":
 		case state.IsVolumeDevice(device):
 			detached = append(detached, fmt.Sprintf("%+.80q (volume %+.80q)", name, volumeName(device)))
+		case device[state.ACLsKey] != "":
+			detached = append(detached, fmt.Sprintf("%+.80q (nic with the ACLs %+.80q)", name, device[state.ACLsKey]))
 		default:
 			detached = append(detached, fmt.Sprintf("%+.80q (%s)", name, device["type"]))
 		}
