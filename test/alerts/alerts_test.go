@@ -265,7 +265,7 @@ func addRepository(t *testing.T, s *servers.Server) string {
 
 func leaveKitUnconfirmed(t *testing.T, all cluster) func() {
 	addRepository(t, all[0])
-	return func() { all[0].Incus("backup", "repo", "confirm", "offsite", "--kit", s.Dir+".kit") }
+	return func() { all[0].Incus("backup", "repo", "confirm", "offsite", "--kit", all[0].Dir+".kit") }
 }
 
 func loseRepository(t *testing.T, all cluster) func() {
