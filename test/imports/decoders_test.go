@@ -45,6 +45,7 @@ var unbounded = map[string][]string{
 		"internal/host/proxy/record.go", "internal/host/storage/marker.go", "internal/localstore/file.go", "internal/localstore/hint.go",
 		"internal/raftstore/rollback.go", "internal/workload/failover/grace.go", "internal/workload/forwards/reconciler.go",
 		"internal/workload/instances/journal.go", "internal/cluster/mesh/service.go", "internal/cluster/merge/importer.go",
+		"internal/server/audit/durable.go",
 	},
 }
 

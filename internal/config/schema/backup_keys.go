@@ -19,7 +19,7 @@ var BackupKeep = keys.Checked("rules, such as `daily=7 weekly=4`", func(value st
 var BackupKeys = keys.Table{
 	keys.New(api.BackupsExclude, keys.Bool, "false",
 		"Whether to leave it out of schedules and of `incus backup create --all`, and a volume out of its instances' backups"),
-	keys.New(api.BackupsKeep, BackupKeep, "(see `default.keep`)", "Which [backups](../how-to/backups.md#retention) to keep").Labeled("Keep"),
+	keys.New(api.BackupsKeep, BackupKeep, "(that of the default repository)", "Which [backups](../how-to/backups.md#retention) to keep").Labeled("Keep"),
 	keys.New(api.BackupsRepository, keys.Checked("name", api.ValidateName), "(the default repository)",
 		"The [repository](../how-to/backups.md) for backups"),
 	keys.New(api.BackupsSchedule, config.Schedule, "(the default schedule)", "When to create [backups](../how-to/backups.md#schedules)").

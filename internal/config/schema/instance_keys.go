@@ -144,7 +144,7 @@ var workingInstanceKeys = keys.Table{
 
 	keys.New("snapshots.expiry", keys.Expiry.As("time span, such as `1w 3d`"), "(never)",
 		"Lifetime of new [snapshots](../how-to/snapshots.md)").UsualMonths(api.UsualSnapshotMonths).Labeled("Delete after"),
-	keys.New("snapshots.expiry.manual", keys.Expiry, "(never beside a schedule, otherwise `snapshots.expiry`)",
+	keys.New("snapshots.expiry.manual", keys.Expiry, "(never beside a schedule; otherwise the general expiry)",
 		"Lifetime of the snapshots that a user creates").UsualMonths(api.UsualSnapshotMonths),
 	keys.New("snapshots.pattern", keys.Checked("template", schedule.CheckPattern), "snap%d", "Name of scheduled and unnamed snapshots"),
 	keys.New("snapshots.schedule", snapshotSchedule, "(none)", "When to create [snapshots](../how-to/snapshots.md#schedules)").

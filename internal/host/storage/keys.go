@@ -70,7 +70,7 @@ var volumeKeys = []keyGroup{
 			"Size or quota; block and LVM volumes can only grow").WithGap(support.NoQuotas).Labeled("Volume size"),
 		keys.New("snapshots.expiry", text.As("time span, such as `1w 3d`"), "(never)",
 			"Lifetime of new [snapshots](../how-to/storage.md#snapshots)").UsualMonths(api.UsualSnapshotMonths),
-		keys.New("snapshots.expiry.manual", text.As("time span"), "(never beside a schedule, otherwise `snapshots.expiry`)",
+		keys.New("snapshots.expiry.manual", text.As("time span"), "(never beside a schedule; otherwise the general expiry)",
 			"Lifetime of the snapshots that a user creates").UsualMonths(api.UsualSnapshotMonths),
 		keys.New("snapshots.pattern", text.As("template"), "snap%d", "Name of scheduled and unnamed snapshots"),
 		keys.New("snapshots.schedule", text.As("cron expressions and aliases"), "(none)",
