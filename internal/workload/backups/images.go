@@ -171,7 +171,8 @@ func (s *Service) ReadImage(ctx context.Context, fingerprint string, use func(io
 	}
 	release()
 	for _, b := range found {
-		if failure = read(ctx, s.dump(b, imageArchive), use); failure == nil {
+		failure = read(ctx, s.dump(b, imageArchive), use)
+		if failure == nil {
 			break
 		}
 	}
