@@ -126,7 +126,7 @@ func cloneWithVolume(s *servers.Server, b *browser) {
 	b.begin("Clone db", "name=shell")
 	b.runCommands(s, "copy db shell")
 	b.begin("Clone db", "name=shell")
-	b.isRefused("already in use")
+	b.isRefused("already exists")
 	b.fill("name=twin")
 	b.confirm("Clone db")
 	b.actAtOnce("Start twin")
