@@ -34,6 +34,7 @@ func TestMeshFollowsTheWitnessToOtherPortsAndAddresses(t *testing.T) {
 	one.await("incus config set cluster.offline_threshold=11; incus cluster list witness -f csv -c s", "OFFLINE")
 	witness.sh("ip -4 address flush dev eth0", "")
 	successor := c.server("successor", witness.address)
+	c.dynamic.router.sh("ip neighbor flush all", "") // it ignores another MAC address within a second of the witness's last ARP reply
 	c.faults.drop(successor, "input", "iifname eth0 udp dport 8443")
 	c.joinWith(successor, one.sh("incus cluster replace -q witness", ""), successor.address)
 	successor.name = witness.name
