@@ -213,7 +213,7 @@ func (s *sender) recordVerification(ctx context.Context, o *outgoing, pass func(
 		options.Recording, err = compare.Record(ctx, compare.Tree{Path: path, Image: o.Block}, o.verified.knownOf(s.result()))
 		return err
 	})
-	return func(ctx context.Context) error { return s.verifyLastPass(ctx, o, options) }, s.explainComparison(err)
+	return func(ctx context.Context) error { return s.verifyLastPass(ctx, o, options) }, explainReading(s.name, err)
 }
 
 func (s *sender) verifyLastPass(ctx context.Context, o *outgoing, options compare.Options) error {
@@ -250,7 +250,7 @@ func (s *sender) compare(
 		}
 		tree.Path = path
 		if result, err = compare.Run(ctx, s.conn, tree, options); err != nil {
-			return s.explainComparison(err)
+			return explainReading(s.name, err)
 		}
 		return s.conn.Receive(new(response))
 	}
@@ -302,9 +302,10 @@ func baselinePath(d driver, p Pool, v Volume) string {
 	return v.pathIn(features.Root)
 }
 
-func (s *sender) explainComparison(err error) error {
+// explainReading explains the failure to read a source with a name.
+func explainReading(name string, err error) error {
 	if errors.Is(err, syscall.EIO) {
-		return api.Errorf(api.SourceUnreadable, "The data of %s cannot be read: %v", s.name, err)
+		return api.Errorf(api.SourceUnreadable, "The data of %s cannot be read: %v", name, err)
 	}
 	return explainComparison(err)
 }

@@ -1,9 +1,11 @@
 package moves
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -90,9 +92,48 @@ func (s *Service) chainOf(m *state.Move, n int, r round) (chain, seed string) {
 	return r.chain(m, n), state.ReplicaChain(m.Subject(), v.Parent)
 }
 
+// beginDamageCheck looks, beside the transfer of a move, for files whose only intact version is in the replica. The rounds skip such
+// a file, but a move copies it, and the next round would take that copy for a change. await returns the result, and may be called
+// repeatedly. end interrupts the check.
+func (s *Service) beginDamageCheck(ctx context.Context, m *state.Move) (await func() error, end func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	result := make(chan error, 1)
+	go func() { result <- s.checkIntact(ctx, m) }()
+	await = sync.OnceValue(func() error { return <-result })
+	return await, func() {
+		cancel()
+		_ = await() // the move has its outcome
+	}
+}
+
+func (s *Service) checkIntact(ctx context.Context, m *state.Move) error {
+	view := s.cfg.Store.Local().View
+	if _, ok := view.Replication(m.Subject()); !ok {
+		return nil
+	}
+	for _, v := range collect.Filter(m.Volumes, m.Copies) {
+		pool, err := s.cfg.Pool(v.From.Pool)
+		if err != nil {
+			return err
+		}
+		source := storage.Source{Pool: pool, Volume: sourceVolume(view, v), Name: nameOf(view, v)}
+		source.Chain = state.ReplicaChain(m.Subject(), v.Parent)
+		if err := s.cfg.Storage.CheckIntact(ctx, source); err != nil {
+			return &damageError{cmp.Or(context.Cause(ctx), err)}
+		}
+	}
+	return nil
+}
+
+// A damageError is a failure of checkIntact.
+type damageError struct{ error }
+
+func (e *damageError) Unwrap() error { return e.error }
+
 // suspectReplica handles the failure of a move. A difference in a copy that builds on a replica may come from that replica.
 func (s *Service) suspectReplica(ctx context.Context, m *state.Move, failure error) error {
-	if !errors.Is(failure, api.CopyDiffers) || !slices.ContainsFunc(m.Volumes, func(v state.MovedVolume) bool { return v.Replicated }) {
+	usesReplica := slices.ContainsFunc(m.Volumes, func(v state.MovedVolume) bool { return v.Replicated })
+	if !errors.Is(failure, api.CopyDiffers) || !usesReplica && !errors.As(failure, new(*damageError)) {
 		return failure
 	}
 	s.cfg.Replicas.ReportDifference(ctx, m.Subject(), failure)

@@ -17,6 +17,7 @@ import (
 
 // Storage transfers and deletes the volumes in this member's pools; *storage.Manager implements it.
 type Storage interface {
+	CheckIntact(ctx context.Context, s storage.Source) error
 	CheckAvailable(ctx context.Context, p storage.Pool) error
 	Snapshots(ctx context.Context, p storage.Pool) ([]string, error)
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)

@@ -136,9 +136,14 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate
 	if err := s.cfg.Failpoint.At(PointRecorded); err != nil {
 		return err
 	}
+	awaitIntact, endCheck := s.beginDamageCheck(ctx, m)
+	defer endCheck()
 	verify := &storage.Verification{Existing: true}
 	if req.Precopy {
 		if err := s.precopy(ctx, m, verify, req.Progress); err != nil {
+			return err
+		}
+		if err := awaitIntact(); err != nil {
 			return err
 		}
 		if err := gate.pause(ctx); err != nil {
@@ -157,6 +162,9 @@ func (s *Service) transfer(ctx context.Context, m *state.Move, req Request, gate
 		return err
 	}
 	if _, err := s.send(ctx, m, round{Chained: req.Precopy}, verify, req.Progress); err != nil {
+		return err
+	}
+	if err := awaitIntact(); err != nil {
 		return err
 	}
 	if err := gate.pause(ctx); err != nil {

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -182,4 +183,29 @@ func FuzzIndex(f *testing.F) {
 	f.Fuzz(func(t *testing.T, index []byte) {
 		_ = Diff(t.Context(), dir, Options{Base: bytes.NewReader(index), Delta: io.Discard, Index: io.Discard}) // must not panic or hang
 	})
+}
+
+// The test changes a hash in the index, because no system call damages a file without a new change time.
+func TestOnlyADifferenceWithoutAChangeIsDamage(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.Mkdir(filepath.Join(dir, "sub"), 0o700))
+	names := []string{"changed", "deleted", "intact", "sub/damaged", "sub/replaced", "worn"}
+	for _, name := range names {
+		must(t, os.WriteFile(filepath.Join(dir, name), append(make([]byte, blockSize), name...), 0o600))
+	}
+	_, index := diff(t, dir, nil, time.Now().Add(time.Hour))
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == "intact" }) {
+		block := make([]byte, blockSize)
+		copy(block, name)
+		sum := hashOf(block)
+		index[bytes.Index(index, sum[:])]++
+	}
+	must(t, os.Truncate(filepath.Join(dir, "changed"), blockSize+1))
+	must(t, errors.Join(os.Remove(filepath.Join(dir, "deleted")), os.Remove(filepath.Join(dir, "sub/replaced"))))
+	must(t, os.Mkdir(filepath.Join(dir, "sub/replaced"), 0o700))
+	for limit, want := range map[int][]string{10: {"/sub/damaged", "/worn"}, 1: {"/sub/damaged"}} {
+		if got, err := FindDamage(t.Context(), dir, bytes.NewReader(index), limit); err != nil || !slices.Equal(got, want) {
+			t.Errorf("FindDamage with the limit %d = %q, %v; want %q", limit, got, err, want)
+		}
+	}
 }

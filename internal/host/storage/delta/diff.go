@@ -38,8 +38,8 @@ type differ struct {
 	indexes      bool
 	// probe ends the walk with errChanged at the first entry that may have changed.
 	probe bool
-	// visit, if set, replaces the comparison of the entries that are not directories.
-	visit func(dir int, name string, s *unix.Stat_t) error
+	// visit, if set, replaces the comparison of the entries that are not directories, and must consume old as nonDirectory does.
+	visit func(dir int, name, at string, s *unix.Stat_t, old entry) error
 	// timed, if set, is the only directory whose tree has modification times.
 	timed  string
 	asOf   time.Time
@@ -311,7 +311,7 @@ func (d *differ) child(dir int, name, at string, old entry) error {
 // nonDirectory returns a bare unix.ENOENT only before it has consumed old.
 func (d *differ) nonDirectory(dir int, name, at string, s *unix.Stat_t, old entry) (err error) {
 	if d.visit != nil {
-		return d.visit(dir, name, s)
+		return d.visit(dir, name, at, s, old)
 	}
 	if first := d.links[inode{uint64(s.Dev), s.Ino}]; first != nil && s.Nlink > 1 {
 		now := entry{tag: tagLink, name: name, digest: digestOf([]byte(first.path.String()))}

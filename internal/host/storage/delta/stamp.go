@@ -87,7 +87,7 @@ func mayBeWritten(s *unix.Stat_t) bool {
 // walk calls visit for each entry of a tree that is not a directory, with its open directory and its status.
 func walk(ctx context.Context, top string, visit func(dir int, name string, s *unix.Stat_t) error) error {
 	d := newDiffer(ctx, Options{})
-	d.visit = visit
+	d.visit = func(dir int, name, _ string, s *unix.Stat_t, _ entry) error { return visit(dir, name, s) }
 	return d.tree(top)
 }
 
