@@ -77,3 +77,6 @@ func (m *Host) Stamp(_ context.Context, _ storage.Pool, v storage.Volume) (uint6
 	defer m.mu.Unlock()
 	return uint64(crc32.ChecksumIEEE([]byte(m.contents[v.ID]))), nil
 }
+
+// CheckIntact finds no damage.
+func (m *Host) CheckIntact(context.Context, storage.Source) error { return nil }
