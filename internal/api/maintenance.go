@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -173,8 +174,18 @@ func (s *Server) evacuate(ctx context.Context, req evacuation.Request) (notes []
 	states := func(ctx context.Context, view *raftstore.View, all []*state.Instance) map[string]api.InstanceState {
 		return s.states(ctx, view, all, false)
 	}
-	return s.cfg.Evacuation.EvacuateAndStop(ctx, req, states)
+	notes, err = s.cfg.Evacuation.EvacuateAndStop(ctx, req, states)
+	if errors.Is(err, context.Canceled) {
+		return nil, canceledError{api.Errorf(api.Conflict, "The evacuation was canceled; containers may still be shutting down").
+			WithHint("they start again when they exit, if the member is in service; see incus cluster list, and repeat the evacuation to complete it")}
+	}
+	return notes, err
 }
+
+// A canceledError ends an operation as canceled, with a message that says what is left.
+type canceledError struct{ error }
+
+func (e canceledError) Unwrap() []error { return []error{e.error, context.Canceled} }
 
 // restore takes a member back into service, and waits until its instances run again or cannot be started.
 func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []string, err error) {

@@ -34,7 +34,11 @@ func TestAwaitOperationReportsItsProgressAndItsError(t *testing.T) {
 	})
 	var progress []string
 	begun := api.Operation{ID: "op", StatusCode: api.Running}
-	err := AwaitOperation(t.Context(), newPool(t).To, s.row, begun, func(text string) { progress = append(progress, text) })
+	err := AwaitOperation(t.Context(), newPool(t).To, s.row, begun, func(op api.Operation) {
+		if text, ok := op.Metadata["fs_progress"].(string); ok {
+			progress = append(progress, text)
+		}
+	})
 	if !errors.Is(err, api.ExitedDuringMove) || api.AsError(err).Hint != "again" || !slices.Equal(progress, []string{"half"}) {
 		t.Errorf("got %#v after %q", err, progress)
 	}

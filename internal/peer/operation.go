@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -12,13 +11,13 @@ import (
 // pollTimeout limits one request for the state of an operation. The member answers it after a second.
 const pollTimeout = 30 * time.Second
 
-// AwaitOperation follows an operation on a member until it has ended, and returns its error. It passes the texts about the
-// progress of a transfer to progress, unless that is nil. The operation continues if ctx ends first.
-func AwaitOperation(ctx context.Context, to Transports, m *state.Member, op api.Operation, progress func(string)) error {
+// AwaitOperation follows an operation on a member until it has ended, and returns its error. It passes each running
+// state to observe, unless that is nil. The operation continues if ctx ends first.
+func AwaitOperation(ctx context.Context, to Transports, m *state.Member, op api.Operation, observe func(api.Operation)) error {
 	poll := Get[api.Operation]("/1.0/operations/" + op.ID + "/wait?timeout=1")
 	for !op.StatusCode.IsFinal() {
-		if text, _ := cmp.Or(op.Metadata[api.OperationStopProgress], op.Metadata["fs_progress"]).(string); text != "" && progress != nil {
-			progress(text)
+		if observe != nil {
+			observe(op)
 		}
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
 		next, err := poll.Call(bounded, to, m, None{})

@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/peer"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
@@ -72,7 +73,7 @@ func (d *drain) pull(ctx context.Context, view *state.View, i *state.Instance, s
 	var op api.Operation
 	err := call(ctx, "POST", path, api.InstancePost{Migration: true, Refresh: true, KillAfter: d.req.KillAfter}, &op)
 	if err == nil {
-		err = peer.AwaitOperation(ctx, d.cfg.Peer, owner, op, progress)
+		err = d.follow(ctx, owner, op, progress)
 	}
 	if ctx.Err() != nil && op.ID != "" {
 		_ = call(context.WithoutCancel(ctx), "DELETE", "/1.0/operations/"+op.ID, nil, nil) // otherwise the move completes, which does no harm
@@ -82,4 +83,23 @@ func (d *drain) pull(ctx context.Context, view *state.View, i *state.Instance, s
 		return fmt.Errorf("member %q: %w", owner.Name, err)
 	}
 	return err
+}
+
+// follow waits for a move on another member. It passes on the progress, and the notice of a long shutdown.
+func (d *drain) follow(ctx context.Context, owner *state.Member, op api.Operation, progress func(string)) error {
+	shown, retract := "", func() {}
+	defer func() { retract() }()
+	return peer.AwaitOperation(ctx, d.cfg.Peer, owner, op, func(op api.Operation) {
+		notice, _ := op.Metadata[api.OperationStopProgress].(string)
+		if notice != shown {
+			retract()
+			shown = notice
+			if notice != "" {
+				retract = operations.FromContext(ctx).Notify(api.OperationStopProgress, notice)
+			}
+		}
+		if text, _ := op.Metadata["fs_progress"].(string); text != "" {
+			progress(text)
+		}
+	})
 }

@@ -188,7 +188,11 @@ func (m *remoteMove) stopSource(interrupted context.Context) error {
 		return err
 	}
 	defer context.AfterFunc(interrupted, func() { _ = m.Source.CancelOperation(ctx, op.ID) })() // Incus refuses that
-	_, err = m.app.Wait(ctx, m.Source, op, "Stopping instance")
+	ended, err := m.app.Wait(ctx, m.Source, op, "Stopping instance")
+	if ended != nil && ended.StatusCode == api.Cancelled {
+		return api.Errorf(api.Conflict, "the move was canceled, and the container may still be shutting down").
+			WithHint("it stays on its server, and starts again when it exits")
+	}
 	return err
 }
 

@@ -1,11 +1,26 @@
 package instance
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"incusd/api"
+	"incusd/client"
+	"incusd/client/clienttest"
+	"incusd/cmd/incus/internal/cli"
 )
+
+func TestCanceledStopOfARemoteMoveSaysWhatIsLeft(t *testing.T) {
+	server := clienttest.New(t)
+	server.ReplyAsync("PUT /1.0/instances/db/state", api.Operation{ID: "op", StatusCode: api.Cancelled, Err: "context canceled"})
+	m := &remoteMove{app: &cli.App{System: &cli.System{}}, source: &api.InstanceFull{}}
+	m.RemotePair, m.name = &cli.RemotePair{Source: client.Unix(server.Socket(), client.Options{})}, "db"
+	defer m.Source.Close()
+	if err := m.stopSource(t.Context()); err == nil || !strings.Contains(err.Error(), "may still be shutting down") {
+		t.Errorf("got %v", err)
+	}
+}
 
 func TestSourceOfARemoteMoveIsKeptIfItHasChanged(t *testing.T) {
 	source := func() *api.InstanceFull {
