@@ -179,11 +179,79 @@ func TestCanceledWaitKillsNothing(t *testing.T) {
 		op := c.begin(stop, new(8))
 		c.poll(op, 3)
 		fixture.Must(c.t, c.m1.Do(c.Context(), "DELETE", "/1.0/operations/"+op.ID, nil, nil))
-		if op = c.poll(op, 4); op.StatusCode != api.Cancelled {
+		if op = c.poll(op, 4); op.StatusCode != api.Cancelled || stop.cause == "evacuation" && !strings.Contains(op.Err, "shutting down") {
 			c.t.Errorf("the result is %+v", op)
 		}
 		c.Advance(10 * time.Second)
 		c.requireRestartAfterALateExit()
+	})
+}
+
+// checkHealth gives db a passing health check with the action "restart", and returns its ID.
+func (c *evacuationCluster) checkHealth() string {
+	c.t.Helper()
+	id := fixture.InstanceRow(c.m2, "db").ID
+	c.m2.Containers.SetListening(id, true)
+	config := api.ConfigMap{"healthcheck.tcp": "80", "healthcheck.interval": "5s", "healthcheck.action": "restart"}
+	fixture.Must(c.t, c.m1.Do(c.Context(), "PATCH", "/1.0/instances/db", api.InstancePut{Config: config}, nil))
+	return id
+}
+
+func (c *evacuationCluster) beginAndCancel(stop plannedStop) {
+	c.t.Helper()
+	fixture.SlowShutdowns(c.m2, 0)
+	op := c.begin(stop, nil)
+	c.poll(op, 3)
+	fixture.Must(c.t, c.m1.Do(c.Context(), "DELETE", "/1.0/operations/"+op.ID, nil, nil))
+	c.poll(op, 4)
+}
+
+func TestHealthCheckDoesNotKillAContainerThatOutlastsPlannedWork(t *testing.T) {
+	forEachPlannedStop(t, func(c *evacuationCluster, stop plannedStop) {
+		id := c.checkHealth()
+		c.beginAndCancel(stop)
+		c.Advance(10 * time.Second) // it still passes probes
+		c.m2.Containers.SetListening(id, false)
+		c.Advance(time.Minute)
+		c.m2.Kill()
+		c.m2.MustStart()
+		c.Advance(70 * time.Second)
+		c.requireRestartAfterALateExit()
+		c.EventuallyWithin(3*time.Minute, "the next run is restarted", poll.True(func() bool {
+			return strings.HasPrefix(fixture.Kills(c.Cluster), "db: health restart")
+		}))
+	})
+}
+
+//test:long
+func TestContainerThatHasIgnoredAPlannedStopRegainsItsHealthRestarts(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newEvacuationCluster(t, nil)
+		c.launch("db", "m2")
+		id := c.checkHealth()
+		c.beginAndCancel(plannedStops["move"])
+		c.Advance(610 * time.Second)
+		c.m2.Containers.SetListening(id, false)
+		c.Advance(time.Minute)
+		fixture.AwaitKills(c.Cluster, "db: health restart: not shut down after 30 s (boot.host_shutdown_timeout)")
+	})
+}
+
+func TestRestorationSaysWhatAnotherMemberWaitsFor(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newEvacuationCluster(t, nil)
+		c.launch("db", "m2")
+		c.mustMaintain(c.m1, "evacuate", "m2", "")
+		fixture.SlowShutdowns(c.m1, 25*time.Second)
+		fixture.SlowShutdowns(c.m3, 25*time.Second)
+		var op api.Operation
+		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "restore"}, &op))
+		if now := c.poll(op, 20); !strings.HasPrefix(fmt.Sprint(now.Metadata[api.OperationStopProgress]), "Waiting up to 600 s") {
+			t.Errorf("the operation is %+v", now)
+		}
+		if op = c.poll(op, 30); op.StatusCode != api.Success || op.Metadata[api.OperationStopProgress] != nil {
+			t.Errorf("the result is %+v", op)
+		}
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"incusd/internal/durable"
 
@@ -48,6 +49,26 @@ func (r *Runtime) RunAgain(name string, wanted bool) error {
 		return os.WriteFile(r.path(name, restartFile), nil, 0o600)
 	}
 	return r.unmark(name, restartFile)
+}
+
+// awaitedFile, in a container's directory, is dated at the latest shutdown that no kill was meant to follow.
+const awaitedFile = "awaited"
+
+// MarkAwaited records on disk that a shutdown begins now, and that the container may take any time for it. Start clears the mark.
+func (r *Runtime) MarkAwaited(name string) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	return os.WriteFile(r.path(name, awaitedFile), nil, 0o600) // the truncation also dates an existing file
+}
+
+// AwaitedSince returns the time of the latest MarkAwaited in a container's current run; zero if there is none.
+func (r *Runtime) AwaitedSince(name string) time.Time {
+	info, err := os.Stat(r.path(name, awaitedFile))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
 }
 
 // Release resumes a container that Hold has frozen, unless it is suspended. It does nothing for any other, even a frozen one.

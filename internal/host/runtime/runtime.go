@@ -368,7 +368,8 @@ func (r *Runtime) clear(ctx context.Context, name string) error {
 		return err
 	}
 	ofRun := []string{
-		"lxc.log", "monitor.pid", applicationFile, loggerFile, terminatedFile, stoppingFile, restartFile, suspendedFile, suspendedFrozenFile,
+		"lxc.log", "monitor.pid", applicationFile, loggerFile, terminatedFile, stoppingFile, restartFile, awaitedFile,
+		suspendedFile, suspendedFrozenFile,
 	}
 	if err := r.removeFiles(name, ofRun...); err != nil {
 		return err

@@ -62,7 +62,9 @@ type container struct {
 	stopProbes context.CancelFunc
 	// problem is the failure that has made the container unhealthy. Unlike the verdict, it lasts through restarts until a probe passes.
 	problem string
-	backoff backoff
+	// passedAt is the time of the latest probe that has passed.
+	passedAt time.Time
+	backoff  backoff
 	// onTrial says that failed probes do not end the status "starting"; see BeginTrial.
 	onTrial bool
 	// changed is closed and replaced when the check or the status changes.
@@ -167,6 +169,9 @@ func (m *Monitor) Restart(id string) (pending, due bool) {
 	return pending, pending && !time.Now().Before(c.backoff.due)
 }
 
+// PassedAt returns when a container has last passed a probe of this daemon; zero if it has not.
+func (m *Monitor) PassedAt(id string) time.Time { return m.copyOf(id).passedAt }
+
 // runProbes probes a container until ctx ends.
 func (m *Monitor) runProbes(ctx context.Context, id string, check Check) {
 	containers := m.cfg.Containers
@@ -207,6 +212,9 @@ func (m *Monitor) record(ctx context.Context, id, failure string, paused bool, d
 		c.verdict = c.verdict.afterPause(delay)
 	} else {
 		c.verdict = c.verdict.afterProbe(c.check, failure, now)
+	}
+	if !paused && failure == "" {
+		c.passedAt = now
 	}
 	next, health := c.verdict.delay(c.check, now), c.verdict.InstanceHealth
 	if health.Status == before {

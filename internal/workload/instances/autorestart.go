@@ -3,6 +3,7 @@ package instances
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -81,8 +82,18 @@ func (r *runner) restartUnhealthy(ctx context.Context, view *state.View, i *stat
 	return r.startOrDelay(ctx, view, i)
 }
 
-// checkRestartable returns the first known reason for which the start of a container would be refused.
+// mayBeSaving reports whether a container may still be shutting down for planned work or a request that has stopped waiting. A
+// container that passes a probe after the time for such a shutdown has ignored its signal.
+func (r *runner) mayBeSaving() bool {
+	since := r.cfg.Runtime.AwaitedSince(r.id)
+	return !since.IsZero() && r.health.PassedAt(r.id).Before(since.Add(defaultStopTimeout))
+}
+
+// checkRestartable returns the first known reason for which a container must not be killed, or its start would be refused.
 func (r *runner) checkRestartable(ctx context.Context, view *state.View, i *state.Instance, config map[string]string) error {
+	if r.mayBeSaving() {
+		return fmt.Errorf("it may still be shutting down; to kill it: incus restart --force %s", commandTarget(i))
+	}
 	if err := cmp.Or(r.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"syscall"
+	"time"
 
 	"incusd/internal/peer"
 
@@ -47,6 +48,8 @@ type Runtime interface {
 	Hold(ctx context.Context, name string) error
 	Release(name string) error
 	RunAgain(name string, wanted bool) error
+	MarkAwaited(name string) error
+	AwaitedSince(name string) time.Time
 	State(name string) (runtime.State, error)
 	Addresses(name string) (map[string]api.InstanceStateNetwork, error)
 	Usage(name string) (api.InstanceState, error)

@@ -168,6 +168,11 @@ func (s *runnerSet) shutDown(ctx context.Context, op *operation, id string, time
 	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(op.forced, cancel)()
+	if order.cause.isPlanned() || order.cause == causeRequest {
+		if err := s.host.cfg.Runtime.MarkAwaited(id); err != nil { // it must stop all the same
+			s.host.cfg.Log.Warn("cannot record that a container is shutting down", "id", id, "err", err)
+		}
+	}
 	op.halting.Store(true)
 	defer op.halting.Store(false)
 	killed, err := s.host.cfg.Runtime.Shutdown(waiting, id, !order.cause.isPlanned())

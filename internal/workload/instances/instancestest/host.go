@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/host/network"
@@ -62,6 +63,7 @@ type container struct {
 	ended      chan struct{}
 	consoleLog []byte // on the console
 	restart    bool   // see RunAgain
+	awaited    time.Time
 }
 
 // New returns a Host without containers.
@@ -349,6 +351,26 @@ func (m *Host) RunAgain(name string, wanted bool) error {
 		c.restart = wanted
 	}
 	return nil
+}
+
+// MarkAwaited records the time for AwaitedSince.
+func (m *Host) MarkAwaited(name string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c, ok := m.containers[name]; ok {
+		c.awaited = time.Now()
+	}
+	return nil
+}
+
+// AwaitedSince returns the time of the latest MarkAwaited in the container's run.
+func (m *Host) AwaitedSince(name string) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c, ok := m.containers[name]; ok {
+		return c.awaited
+	}
+	return time.Time{}
 }
 
 func (m *Host) set(name string, status api.StatusCode) error {
