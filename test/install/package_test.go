@@ -153,6 +153,7 @@ func keepWhatIsInUse(m *machine) {
 func purge(m *machine) {
 	m.sh(`mkdir /srv/disk "/var/lib/incus/my disk"; touch /srv/disk/photo; mount --bind /srv/disk "/var/lib/incus/my disk"`)
 	m.says("dpkg --purge incusd", "(?s)are kept:.*/var/lib/incus/storage-pools/default.*incus admin recover --pool default,dir")
+	m.sh("rm -rf /var/lib/incus/images")
 	m.install("1.0.1")
 	m.says("incus admin recover --yes --pool default,dir >/dev/null; incus list -c n -f csv", "^on-"+m.name+"$")
 	m.sh("incus delete --force on-" + m.name + "; dpkg --purge incusd")

@@ -46,6 +46,7 @@ func TestPurgeKeepsPoolsThatHaveData(t *testing.T) {
 				t.Fatalf("the purge should name %q and rm, but says:\n%s", want, said)
 			}
 
+			sh("rm -r images")
 			s.Start()
 			sh(command + " --yes; incus start web")
 			got := sh(`incus exec web -- cat /marker /data/marker; incus snapshot list web -c n -f csv
@@ -63,18 +64,16 @@ func TestPurgeKeepsPoolsThatHaveData(t *testing.T) {
 }
 
 //test:long
-func TestPurgeKeepsAPublishedImage(t *testing.T) {
+func TestPurgeKeepsTheImagesOfAServerWithoutPools(t *testing.T) {
 	servers.NeedContainers(t)
 	s := servers.New(t, binaries.Dir, 1)[0]
 	s.Start()
-	s.Incus("storage", "create", "local", "dir")
 	s.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
-	s.Incus("create", "tiny", "web", "-s", "local")
-	s.Incus("publish", "web", "--alias", "golden")
-	s.Incus("delete", "web")
-	fingerprint := strings.TrimSpace(s.Incus("image", "list", "golden", "-c", "F", "-f", "csv"))
+	fingerprint := strings.TrimSpace(s.Incus("image", "list", "tiny", "-c", "F", "-f", "csv"))
 
-	purgeDirectory(s)
+	if said := purgeDirectory(s); !strings.Contains(said, "incus image import") {
+		t.Errorf("the purge says:\n%s", said)
+	}
 	s.Start()
 	s.Incus("image", "import", filepath.Join(s.Dir, "images", fingerprint, "image"))
 }

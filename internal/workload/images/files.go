@@ -27,9 +27,6 @@ const (
 	unifiedName  = "image"
 	metadataName = "metadata"
 	rootfsName   = "rootfs"
-	// publishedName is an empty file beside those of an image that this member has published. Such an image may exist nowhere
-	// else, so a purge of the package keeps it.
-	publishedName = "published"
 	// incoming is the staging directory for new images. Its contents at startup are from interrupted uploads.
 	incoming = "incoming"
 	// removedSuffix ends the name of an image's directory during its removal.

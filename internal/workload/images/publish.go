@@ -58,10 +58,6 @@ func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadat
 	if err != nil {
 		return "", err
 	}
-	if err := os.WriteFile(filepath.Join(upload.dir, publishedName), nil, 0o600); err != nil {
-		upload.Discard()
-		return "", full(err)
-	}
 	err = s.Add(ctx, upload, p.Wanted, by)
 	if _, exists := s.cfg.Store.Local().Image(p.Project, upload.Fingerprint); exists && errors.Is(err, api.Conflict) {
 		return upload.Fingerprint, api.Errorf(api.Conflict, "The image already exists: %s", upload.Fingerprint).
