@@ -20,5 +20,5 @@ func (s *Server) kitGet(c *call, _ *raftstore.View, r *state.BackupRepository) (
 
 // kitPost checks and confirms a stored recovery kit: POST /1.0/backup-repositories/NAME/kit.
 func (s *Server) kitPost(c *call, _ *raftstore.View, r *state.BackupRepository, post api.RecoveryKitPost) (reply, error) {
-	return empty, s.cfg.Backups.ConfirmKit(c.Context(), r, post.Kit, c.caller.requestor())
+	return empty, s.cfg.Backups.ConfirmKit(c.Context(), r.Name, post.Kit, c.caller.requestor())
 }

@@ -52,6 +52,9 @@ func (r BackupRepository) LogValue() slog.Value { return slog.StringValue(r.Name
 // Hash is a SHA-256 of the description and the configuration, in hex.
 func (r *BackupRepository) Hash() string { return hashOf(r.Description, r.Config) }
 
+// ConnectionHash is a SHA-256 of the URL, the password and the credentials, in hex.
+func (r *BackupRepository) ConnectionHash() string { return hashOf(r.Connection) }
+
 // URL returns the repository's URL in the API.
 func (r *BackupRepository) URL() string { return source("/1.0/backup-repositories", r.Name) }
 
@@ -160,13 +163,15 @@ type BackupRepositoryUpdate struct {
 	// Connection outdates the recovery kit, unless ConfirmKit is set too.
 	Connection *api.BackupConnection `json:"connection,omitempty"`
 	ConfirmKit bool                  `json:"confirm_kit,omitempty"`
-	Paused     *bool                 `json:"paused,omitempty"`
+	// ExpectConnection, if set, rejects the command with PreconditionFail unless it is the current ConnectionHash.
+	ExpectConnection string `json:"expect_connection,omitempty"`
+	Paused           *bool  `json:"paused,omitempty"`
 	// Superseded is the reason of a pause; see BackupRepository.
 	Superseded bool `json:"superseded,omitempty"`
 }
 
 func (b *BackupRepositoryUpdate) requires() Feature {
-	return requiredIf(b.Superseded, FeatureBackupOutcomes)
+	return max(requiredIf(b.Superseded, FeatureBackupOutcomes), requiredIf(b.ExpectConnection != "", FeatureDefaultBackups))
 }
 
 // A BackupRepositoryRef identifies a repository, so that a command does not affect a later one of the same name.
@@ -194,6 +199,9 @@ func applyBackupRepositoryUpdate(tx *transaction, b *BackupRepositoryUpdate) (an
 	r, err := tx.editBackupRepository(b.BackupRepositoryRef)
 	if err != nil {
 		return nil, err
+	}
+	if b.ExpectConnection != "" && b.ExpectConnection != r.ConnectionHash() {
+		return nil, refuse(api.PreconditionFail)
 	}
 	if b.Settings != nil {
 		if b.Expect != r.Hash() {

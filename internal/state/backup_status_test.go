@@ -30,6 +30,7 @@ func TestManualBackupIsRecordedFromTheUpgradeOn(t *testing.T) {
 		{KindBackupRecord, 1, BackupRecord{Scheduled: true}},
 		{KindBackupRecord, 1, BackupRecord{Volumes: []string{"v1"}}},
 		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{Superseded: true}},
+		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{ExpectConnection: "hash"}},
 		{KindBackupWindow, 1, BackupWindowChange{Maintenance: &BackupMaintenance{Misfits: []BackupMisfit{{}}}}},
 	} {
 		if err := Check(new(sampleCommand(t, s)), w.s.View()); !errors.Is(err, api.UpgradeUnfinished) {

@@ -2,7 +2,9 @@ package backups_test
 
 import (
 	"errors"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"incusd/api"
@@ -15,6 +17,32 @@ func (c *cluster) confirmKit() error {
 		return err
 	}
 	return c.api.ConfirmRecoveryKit(c.Context(), "offsite", kit)
+}
+
+func TestKitIsNotConfirmedAcrossAChangeOfTheConnection(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		for round := range 30 {
+			kit, err := c.api.RecoveryKit(c.Context(), "offsite")
+			c.must(err)
+			var confirmations sync.WaitGroup
+			for range 8 {
+				confirmations.Go(func() {
+					if err := c.api.ConfirmRecoveryKit(c.Context(), "offsite", kit); err != nil && !errors.Is(err, api.BadRequest) {
+						t.Error(err)
+					}
+				})
+			}
+			keys := api.BackupConnection{Environment: map[string]string{"RESTIC_REST_PASSWORD": strconv.Itoa(round)}}
+			c.must(c.api.ConnectBackupRepository(c.Context(), "offsite", keys))
+			confirmations.Wait()
+			r, _, err := c.api.BackupRepository(c.Context(), "offsite")
+			c.must(err)
+			if r.KitConfirmed {
+				t.Fatalf("round %d: the kit with the former credentials is confirmed", round)
+			}
+		}
+	})
 }
 
 func TestOnlyTheCurrentKitIsConfirmed(t *testing.T) {

@@ -5,18 +5,29 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/controller"
 	"incusd/internal/state"
 	"incusd/recoverykit"
 )
 
 // ConfirmKit records that the recovery kit is stored outside the cluster. text is the stored copy, which must have the
 // repository's current URL, password and credentials.
-func (s *Service) ConfirmKit(ctx context.Context, r *state.BackupRepository, text string, by *api.EventRequestor) error {
-	if fault := faultOfKit(text, r.Connection); fault != "" {
-		return api.Errorf(api.BadRequest, "This is not the recovery kit of %q: %s", r.Name, fault).
-			WithHint("store the current kit, and confirm that one: incus backup repo kit %s kit.txt", r.Name)
-	}
-	return s.update(ctx, r, state.BackupRepositoryUpdate{ConfirmKit: true}, by)
+func (s *Service) ConfirmKit(ctx context.Context, name, text string, by *api.EventRequestor) error {
+	return controller.Repeat(func() error {
+		view, r, err := s.find(ctx, name)
+		if err != nil {
+			return err
+		}
+		if fault := faultOfKit(text, r.Connection); fault != "" {
+			return api.Errorf(api.BadRequest, "This is not the recovery kit of %q: %s", r.Name, fault).
+				WithHint("store the current kit, and confirm that one: incus backup repo kit %s kit.txt", r.Name)
+		}
+		body := state.BackupRepositoryUpdate{ConfirmKit: true}
+		if view.Has(state.FeatureDefaultBackups) {
+			body.ExpectConnection = r.ConnectionHash()
+		}
+		return controller.MarkStale(s.update(ctx, r, body, by))
+	})
 }
 
 // faultOfKit says why a text is not the kit of a connection, without a value of either. It returns "" if it is.
