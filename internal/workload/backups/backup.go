@@ -286,6 +286,9 @@ func (s *Service) upload(
 	}
 	if from.isDefault {
 		tags = append(tags, tag(tagDefault, defaultMark(r)))
+		if p, _ := view.Subject(id); p.Config[api.BackupsKeep] != "" {
+			tags = append(tags, tagOwnRules)
+		}
 	}
 	b := restic.Backup{Host: id, Tags: append(tags, from.tags(view, from.project)...), Progress: stepProgress(progress, "uploading")}
 	if slices.Contains(b.Tags, tagBlock) {

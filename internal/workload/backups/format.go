@@ -196,6 +196,8 @@ const (
 	tagVolume = "volume"
 	// tagDefault marks a backup of the default schedule; see defaultMark.
 	tagDefault = "default"
+	// tagOwnRules marks those among them whose subject has a backups.keep, which the state forgets with the subject.
+	tagOwnRules = "keep=own"
 	// tagOmitted has the names of the result of omittedDisks.
 	tagOmitted = "omitted"
 )

@@ -23,9 +23,19 @@ func (in *inspection) expired(r *state.BackupRepository, now time.Time) (ids []s
 	isNeeded := map[string]bool{}
 	awaited := in.awaitedSubjects()
 	mayNotFit := func(id string) bool { return openMisfit(in.view, r, id) != nil }
+	hadOwnRules := map[string]bool{} // at the latest backup of the default schedule
+	for _, b := range in.backups {
+		if b.defaultMark != "" {
+			hadOwnRules[b.SubjectID] = slices.Contains(b.snapshot.Tags, tagOwnRules)
+		}
+	}
 	for _, b := range in.backups {
 		if b.Defect == "" && !slices.ContainsFunc(b.contents(), mayNotFit) {
 			keep := retentionOf(in.view, r, b)
+			_, exists := in.view.Subject(b.SubjectID)
+			if b.defaultMark == defaultMark(r) && !exists && !awaited[b.SubjectID] && !hadOwnRules[b.SubjectID] {
+				keep = retentionOfDeleted(in.view, r, b, now)
+			}
 			groups[keep] = append(groups[keep], b.snapshot)
 		}
 		isNeeded[b.ID] = slices.ContainsFunc(b.DefaultFor, func(id string) bool {
@@ -96,6 +106,24 @@ func retentionOf(view *state.View, r *state.BackupRepository, b *Backup) restic.
 	if view.IsRestricted(p.Project) { // a tenant, or an intruder with its certificate, must not erase its history
 		minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
 		keep = keep.Union(minimum)
+	}
+	return restic.Keep(keep)
+}
+
+// retentionOfDeleted returns the policy for a backup that the default schedule has taken of a deleted subject. No new backups displace
+// it, so only the rule "last" applies once it is older than the longest rule reaches back. The latest backup always stays.
+func retentionOfDeleted(view *state.View, r *state.BackupRepository, b *Backup, now time.Time) restic.Keep {
+	keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryDefaultKeep))
+	if keep == (schedule.Keep{}) {
+		return restic.Keep{}
+	}
+	if b.projectTag != view.ProjectBackupTag(b.Project) || view.IsRestricted(b.Project) { // a former project may have been restricted
+		minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
+		keep = keep.Union(minimum)
+	}
+	days := max(keep.Hourly/24+1, keep.Daily, 7*keep.Weekly, 31*keep.Monthly, 366*keep.Yearly)
+	if b.CreatedAt.AddDate(0, 0, days).Before(now) {
+		return restic.Keep{Last: max(keep.Last, 1)}
 	}
 	return restic.Keep(keep)
 }

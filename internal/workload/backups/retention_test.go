@@ -22,6 +22,15 @@ func TestRetentionExpiresOnlyWhatNoRuleAndNoSubjectNeeds(t *testing.T) {
 			s.repository.Config["default.keep"] = "last=1"
 		}
 	}
+	// deleted makes web an instance of the default schedule that was deleted some days ago.
+	deleted := func(days int, change func(*scenario)) func(*scenario) {
+		return func(s *scenario) {
+			s.tag("default=0", 0, 1, 2, 3)
+			change(s)
+			delete(s.Rows, "instance")
+			s.now = s.now.AddDate(0, 0, days)
+		}
+	}
 	for _, test := range []struct {
 		name, keep, want string
 		change           func(*scenario)
@@ -56,6 +65,16 @@ func TestRetentionExpiresOnlyWhatNoRuleAndNoSubjectNeeds(t *testing.T) {
 		{"default retention", "", "1 2", byDefault("default=0", 1, 2, 3)},
 		{"default retention of an earlier connection", "", "", byDefault("default=5", 0, 1, 2, 3)},
 		{"own rule before the default", "last=3", "0", byDefault("default=0", 0, 1, 2, 3)},
+		{"deleted recently", "", "2", deleted(150, unchanged)},
+		{"deleted long ago", "", "0 1 2", deleted(200, unchanged)},
+		{"deleted, with a manual backup", "", "0 2", deleted(200, func(s *scenario) { s.tag("default=", 1) })},
+		{"deleted, with its own rules", "", "", deleted(200, func(s *scenario) { s.tag(tagOwnRules, 3) })},
+		{"deleted, with a volume that exists", "", "0 2", deleted(200, volume)},
+		{"lost long ago", "", "", deleted(200, loss(state.Loss{ID: "web"}))},
+		{"deleted by a tenant", "", "2", deleted(30, func(s *scenario) {
+			s.restrict("allow")
+			s.repository.Config["default.keep"] = "last=1"
+		})},
 		{"cluster state", "last=1", "0", func(s *scenario) {
 			s.tag("type="+api.BackupOfCluster, 0, 1, 2, 3)
 			s.repository.Config["cluster.keep"] = "last=3"
