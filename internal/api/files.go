@@ -21,6 +21,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // The protocol's file types.
@@ -47,11 +48,12 @@ type fileHandler func(*Server, *call, fileTree) (reply, error)
 // instanceFiles runs a handler on the member that owns the instance.
 func instanceFiles(handle fileHandler) handler {
 	return confirmed(streamToOwner(quorumOrLocal(func(s *Server, c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
-		return handle(s, c, fileTree{
+		rep, err := handle(s, c, fileTree{
 			name:      i.Name,
 			open:      func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Instances.Files.Open(ctx, i) },
 			emitEvent: func(what string, context map[string]any) { s.emitInstanceEvent(c, i, what, context) },
 		})
+		return rep, instances.FileRefusal(err)
 	})))
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"regexp"
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
@@ -87,6 +88,20 @@ func isLeftOut(view *state.View, i *state.Instance, device map[string]string) bo
 		return err != nil
 	}
 	return spec.IsMissing(view, i, device)
+}
+
+// refusalPattern finds the cause and the hint of writeRefusals in the error of an SFTP client, which has no other field for them.
+var refusalPattern = regexp.MustCompile(`sftp: "(The path is on the [^;]*); (.*)"`)
+
+// FileRefusal converts the error of a request that a guard has refused into an API error. It returns any other error unchanged.
+func FileRefusal(err error) error {
+	if err == nil {
+		return nil
+	}
+	if match := refusalPattern.FindStringSubmatch(err.Error()); match != nil {
+		return api.Errorf(api.Conflict, "%s", match[1]).WithHint("%s", match[2])
+	}
+	return err
 }
 
 // writeRefusals returns the messages of a disk's runtime.WriteGuard. They have no quotes, which SFTP clients would escape.

@@ -42,7 +42,20 @@ func withSessions(ctx context.Context, t *tree, do func(*sftpSessions) error) er
 	case errors.Is(err, sftp.ErrSSHFxConnectionLost), errors.As(err, &netErr) && netErr.Op != "dial":
 		return t.errClosed()
 	}
-	return err
+	return withoutStatusCode(err)
+}
+
+// withoutStatusCode replaces the text `sftp: "MESSAGE" (SSH_FX_FAILURE)` in an error by the server's message.
+func withoutStatusCode(err error) error {
+	status, ok := errors.AsType[*sftp.StatusError](err)
+	if !ok {
+		return err
+	}
+	var message string
+	if _, scanErr := fmt.Sscanf(status.Error(), "sftp: %q", &message); scanErr != nil || message == "" {
+		return err
+	}
+	return errors.New(strings.Replace(err.Error(), status.Error(), message, 1))
 }
 
 func (t *tree) errClosed() error {

@@ -183,7 +183,7 @@ func TestFilesAreCreatedEditedAndDeleted(t *testing.T) {
 	s.MustRun(t, "", "file", "edit", c1+"/empty")
 	wantFiles(t, remoteDir, map[string]string{"empty": "text and more", "a/b/": "", "link": "-> /etc"})
 
-	s.MustFail(t, "Error: remove "+remoteDir+"/a: sftp: \"remove "+remoteDir+"/a: directory not empty\" (SSH_FX_FAILURE)\n", "", "file", "delete", c1+"/a", c1+"/empty")
+	s.MustFail(t, "Error: remove "+remoteDir+"/a: remove "+remoteDir+"/a: directory not empty\n", "", "file", "delete", c1+"/a", c1+"/empty")
 	s.MustRun(t, "", "file", "rm", "-f", c1+"/a", c1+"/link")
 	wantFiles(t, remoteDir, map[string]string{})
 }
