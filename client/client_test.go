@@ -345,6 +345,14 @@ func TestOperationOfAMemberThatStaysSilentHasAnUnknownOutcome(t *testing.T) {
 	}
 }
 
+func TestWaitEndsWhenItsServerHangs(t *testing.T) {
+	server, c := connect(t, client.Options{Timeout: 50 * time.Millisecond})
+	server.Handle("GET /1.0/operations/b9", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	if _, err := c.Wait(t.Context(), new(operation(api.Running)), func(*api.Operation) {}); !errors.Is(err, api.Unavailable) {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestFailedOperationsCarryReasonAndHint(t *testing.T) {
 	server, c := connect(t, client.Options{})
 	failed := operation(api.Failure)

@@ -59,7 +59,8 @@ func Has(local *api.MemberData, e api.JoinEntity) bool {
 	return slices.ContainsFunc(slices.Concat(local.Pools, local.Networks), func(d api.DataItem) bool { return d.ID == e.ID })
 }
 
-// awaitJoin waits for a join, and names the data on the server that the cluster has no records of.
+// awaitJoin waits for a join, and names the data on the server that the cluster has no records of. The daemon limits each
+// step, among them the shutdown of containers, which together may exceed cli.OperationTimeout. Wait fails if the daemon stops answering.
 func awaitJoin(ctx context.Context, a *cli.App, c *client.Client, op *api.Operation) error {
 	if _, err := a.Wait(ctx, c, op, "Joining cluster"); err != nil {
 		return err
