@@ -93,11 +93,9 @@ type InstanceSource struct {
 	// RefreshExcludeOlder skips the snapshots that are older than the copy's newest.
 	RefreshExcludeOlder bool `json:"refresh_exclude_older,omitempty" yaml:"refresh_exclude_older,omitempty"`
 	// SharedDisks names the disk devices of a copy that mount their volumes as they are, even if other instances use those. The other
-	// writable disks that a new copy has from its source get copies of their volumes; see VolumeOfCopy. Incus does not have this field.
+	// writable disks that a new copy has from its source get copies of their volumes; see VolumeOfCopy. A refresh replaces the content of
+	// those copies, unless their disks are named here. Incus does not have this field.
 	SharedDisks []string `json:"shared_disks,omitempty" yaml:"shared_disks,omitempty"`
-	// RefreshDisks names the disk devices of an existing copy whose volumes a refresh replaces by those of the source's devices of the
-	// same names. Incus does not have this field.
-	RefreshDisks []string `json:"refresh_disks,omitempty" yaml:"refresh_disks,omitempty"`
 }
 
 // InstancePost renames an instance or, with Migration, moves it. The parameter target names the member or @group that it

@@ -93,6 +93,29 @@ func TestIncusClientCopiesAndMovesBetweenOurServers(t *testing.T) {
 	near.mustRun("move c far:moved --stateless\nlist far: -c ns -f csv => moved,RUNNING")
 }
 
+//test:long
+func TestIncusClientRefreshesTheVolumesOfACopyAndKeepsItsSafeguards(t *testing.T) {
+	servers.NeedContainers(t)
+	d, s := startOurs(t, servers.IncusClientDir(t)+"/incus")
+	d.serve(servers.TinyImage(t), s.Address)
+	d.mustRun(`
+		copy c plain
+		config set plain snapshots.schedule=@daily
+		copy c plain --refresh
+		config get plain snapshots.schedule => @daily
+		config device add c v disk pool=p source=v path=/v
+		copy c standby --refresh
+		config device get standby v source => standby-v
+		storage volume file create p v/first
+		copy c standby --refresh -c user.note=new
+		config get standby user.note => new
+		config device get standby v source => standby-v
+		storage volume file pull p standby-v/first -
+		storage volume file create p v/second
+		copy c standby --refresh -d v,source=standby-v
+		storage volume file pull p standby-v/second -`)
+}
+
 // The client's move is a copy and a deletion, between which this test accesses the files.
 //
 //test:long

@@ -131,7 +131,7 @@ func TestCopyTakesItsVolumesToAnotherMemberAndProject(t *testing.T) {
 
 		c.write("later")
 		post = copyOf("far")
-		post.Source.Refresh, post.Source.RefreshDisks = true, []string{"data", "logs"}
+		post.Source.Refresh = true
 		c.MustRun("POST", "", post)
 		requireCopy(t, m2, "default", "far", "later")
 	})
@@ -161,26 +161,74 @@ func TestCopyWithVolumesIsWholeOrAbsent(t *testing.T) {
 	})
 }
 
-func TestRefreshNeverAttachesTheVolumesOfItsSource(t *testing.T) {
+// refresh sends the two requests of a client's refresh.
+func (c groupFixture) refresh(post api.InstancesPost) error {
+	post.Source.Refresh = true
+	if err := c.Run("POST", "", post); err != nil {
+		return err
+	}
+	return c.putSettings(post)
+}
+
+// putSettings gives a copy the settings of a request, and keeps its volatile keys.
+func (c groupFixture) putSettings(post api.InstancesPost) error {
+	volatile := maps.Clone(fixture.InstanceRow(c.Owner, post.Name).Config)
+	maps.DeleteFunc(volatile, func(key, _ string) bool { return !state.IsVolatile(key) })
+	maps.Copy(volatile, post.Config)
+	post.Config = volatile
+	return c.Run("PUT", "/"+post.Name, post.InstancePut)
+}
+
+func TestRefreshReplacesTheVolumesOfTheCopyAndNeverAttachesThoseOfItsSource(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newGroupFixture(t, fixture.Unprepared)
 		post := c.withSourceDevices("test")
-		post.Source.Refresh = true // its client applies these devices afterwards
-		fixture.RequireMentions(t, c.Run("POST", "", post), "cannot create the volume")
-		c.MustRun("POST", "", copyOf("test"))
-		c.write("now")
-		fixture.RequireMentions(t, c.Run("POST", "", post), `"data"`, `"c1" uses`)
+		post.Profiles = []string{"default"}
+		fixture.Must(t, c.refresh(post))
 		requireCopy(t, c.Owner, "default", "test", "then")
-
-		post.Devices["data"]["source"], post.Devices["logs"]["source"] = "test-data", "test-logs"
-		c.MustRun("POST", "", post)
-		requireCopy(t, c.Owner, "default", "test", "now then")
-		post.Source.RefreshDisks = []string{"data", "logs"}
-		c.MustRun("POST", "", post)
+		c.write("now")
+		fixture.Must(t, c.refresh(post))
 		requireCopy(t, c.Owner, "default", "test", "now")
 
+		fixture.Must(t, c.putSettings(post)) // only the first update belongs to the refresh
+		c.requireSource("test", "data", "data")
+		post.Devices["data"]["source"], post.Devices["logs"]["source"] = "test-data", "test-logs"
+		fixture.Must(t, c.putSettings(post))
+		c.write("later")
+		fixture.Must(t, c.refresh(post))
+		requireCopy(t, c.Owner, "default", "test", "later")
+		c.write("last")
+		post.Source.SharedDisks = []string{"data", "logs"}
+		fixture.Must(t, c.refresh(post))
+		requireCopy(t, c.Owner, "default", "test", "last later")
+
+		post = c.withSourceDevices("test")
 		c.launch("c2", "test-data")
-		fixture.RequireMentions(t, c.Run("POST", "", post), "would overwrite", `"c2"`)
+		fixture.RequireMentions(t, c.refresh(post), "would overwrite", `"c2"`)
+		c.setDevice("test", "data", api.ConfigMap{"type": "none"})
+		fixture.RequireMentions(t, c.refresh(post), `"data"`, `"c1" uses`)
+	})
+}
+
+func TestRefreshKeepsTheSafeguardsThatItsRequestDoesNotSet(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", "/1.0/networks", api.NetworksPost{Name: "net0"}, nil))
+		fixture.Must(t, c.Owner.Do(c.Context(), "POST", "/1.0/network-acls", map[string]string{"name": "web"}, nil))
+		post := c.withSourceDevices("test")
+		post.Config = api.ConfigMap{"snapshots.schedule": "@daily", "snapshots.expiry": "2w", "snapshots.pattern": "a%d", "user.old": "1"}
+		post.Devices["eth0"] = api.ConfigMap{"type": "nic", "network": "net0", "security.acls": "web", "security.mac_filtering": "true"}
+		c.MustRun("POST", "", post)
+
+		post.Config = api.ConfigMap{"snapshots.expiry": "4w", "snapshots.pattern": ""}
+		post.Devices["eth0"] = api.ConfigMap{"type": "nic", "network": "net0", "security.mac_filtering": ""}
+		fixture.Must(t, c.refresh(post))
+		i := fixture.InstanceRow(c.Owner, "test")
+		config := api.ConfigMap{"snapshots.schedule": "@daily", "snapshots.expiry": "4w"}
+		nic := api.ConfigMap{"type": "nic", "network": "net0", "security.acls": "web"}
+		if !maps.Equal(state.WithoutVolatile(i.Config), config) || !maps.Equal(i.Devices["eth0"], nic) {
+			t.Errorf("the configuration is %v, and the NIC %v", i.Config, i.Devices["eth0"])
+		}
 	})
 }
 

@@ -2,8 +2,6 @@ package instances
 
 import (
 	"context"
-	"maps"
-	"slices"
 
 	"incusd/api"
 	"incusd/internal/config/schema"
@@ -16,7 +14,10 @@ import (
 // PrepareCopy prepares a new instance on this member as a copy of source, which any member may own. If snap is not nil, source
 // is snap.Of its parent, and that snapshot is copied. PrepareCopy gives the same guarantees as PrepareCreate, also for the copy's
 // custom volumes; see planVolumes. It adds its warnings to ctx.
-func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
+func (s *Service) PrepareCopy(
+	ctx context.Context, view *raftstore.View, source *state.Instance, snap *state.Snapshot, project string, post api.InstancesPost,
+	by *api.EventRequestor,
+) (name string, task Task, err error) {
 	if post.Name == "" {
 		post.Name = RandomName(view.View, project)
 	}
@@ -34,13 +35,6 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 	volumes, err := s.planVolumes(ctx, view, source, snap, i, post.Source.SharedDisks, by)
 	if err != nil {
 		return "", nil, err
-	}
-	for _, disk := range slices.Sorted(maps.Keys(post.Devices)) {
-		// After a refresh, clients apply the devices of their request, which would attach the source's volume.
-		if device := post.Devices[disk]; post.Source.Refresh && state.IsVolumeDevice(device) && !namesSameVolume(device, i.Devices[disk]) {
-			return "", nil, api.Errorf(api.BadRequest, "A refresh cannot create the volume for the disk %.80q of a new copy", disk).
-				WithHint("create the copy without --refresh, or omit the disk with -d %s,type=none", disk)
-		}
 	}
 	request := transferconn.CopyRequest{AllowInconsistent: post.Source.AllowInconsistent}
 	if snap != nil {
@@ -65,13 +59,17 @@ func (s *Service) PrepareCopy(ctx context.Context, view *raftstore.View, source 
 				return err
 			}
 			parent := state.Subject{ID: i.ID, Pool: root.pool.Name}
-			err = s.cfg.Snapshots.CopyInitial(ctx, parent, originals, snapshotCopier(from.view, i, root), nil, func(ids map[string]string) ([]string, error) {
+			copier := snapshotCopier(from.view, i, root)
+			err = s.cfg.Snapshots.CopyInitial(ctx, parent, originals, copier, nil, func(ids map[string]string) ([]string, error) {
 				all := append([]storage.Target{{Pool: root.pool, Volume: root.volume, Snapshots: ids}}, targets...)
 				round, err := from.copyTo(ctx, all, progress.Under(progressCopy))
 				return round.Missing, err
 			})
 			if err != nil {
 				return err
+			}
+			if post.Source.Refresh {
+				s.expectUpdate(view.View, i, refreshRequest{post.InstancePut, refreshedDisks(source, i, post)})
 			}
 			_, had := view.Expand(source)
 			return s.prepareInitialDisks(ctx, i, had)

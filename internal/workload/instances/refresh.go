@@ -29,7 +29,12 @@ type Origin struct {
 	SharedDisks []string
 	// Receive creates the target from the source.
 	Receive func(context.Context, storage.Target) (storage.Round, error)
+
+	// ownDisks is the result of refreshedDisks; Receive replaces the content of their volumes.
+	ownDisks []string
 }
+
+func (o Origin) request() refreshRequest { return refreshRequest{o.Settings, o.ownDisks} }
 
 // CheckRefresh reports why an instance of this member cannot be refreshed now.
 func (s *Service) CheckRefresh(i *state.Instance) error { return s.checkStopped(i.ID, errRunning(i)) }
@@ -51,18 +56,24 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPo
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
-			volumes, err := r.openRefreshedVolumes(ctx, source.ID, options.RefreshDisks)
+			_, i, err := r.loadLinearizably(ctx)
+			if err != nil {
+				return err
+			}
+			disks := refreshedDisks(source, i, post)
+			volumes, err := r.openRefreshedVolumes(ctx, source.ID, disks)
 			if err != nil {
 				return err
 			}
 			defer volumes.close()
-			from, err := s.openSource(ctx, source.ID, transferconn.CopyRequest{AllowInconsistent: options.AllowInconsistent, Volumes: volumes.sources})
+			request := transferconn.CopyRequest{AllowInconsistent: options.AllowInconsistent, Volumes: volumes.sources}
+			from, err := s.openSource(ctx, source.ID, request)
 			if err != nil {
 				return err
 			}
 			defer from.close()
 			return r.refreshFrom(ctx, Origin{
-				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut, SharedDisks: shared,
+				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut, SharedDisks: shared, ownDisks: disks,
 				Snapshots: from.view.Snapshots(source.ID), WithoutSnapshots: options.InstanceOnly, ExcludeOlder: options.RefreshExcludeOlder,
 				Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
 					return from.copyTo(ctx, append([]storage.Target{target}, volumes.targets...), progress.Under(progressCopy))
@@ -97,11 +108,14 @@ func (r *runner) refreshFrom(ctx context.Context, from Origin, by *api.EventRequ
 	if err := r.receiveRefresh(ctx, from, plan, wanted, by); err != nil {
 		return errors.Join(err, undoGrowth())
 	}
+	r.expectUpdate(view, i, from.request())
 	return nil
 }
 
 // planRefresh checks a refresh, and changes nothing. wanted is the copy's row with the settings of the request.
-func (r *runner) planRefresh(view *state.View, i *state.Instance, from Origin, by *api.EventRequestor) (plan snapshots.RefreshPlan, wanted *state.Instance, err error) {
+func (r *runner) planRefresh(
+	view *state.View, i *state.Instance, from Origin, by *api.EventRequestor,
+) (plan snapshots.RefreshPlan, wanted *state.Instance, err error) {
 	root, err := r.rootVolume(view, i)
 	if err != nil {
 		return plan, nil, err
@@ -115,7 +129,7 @@ func (r *runner) planRefresh(view *state.View, i *state.Instance, from Origin, b
 	if err != nil {
 		return plan, nil, err
 	}
-	if wanted, err = draftUpdate(view, i, refreshedSettings(view, i, from.Settings)); err != nil {
+	if wanted, err = draftUpdate(view, i, from.request().settingsFor(view, i)); err != nil {
 		return plan, nil, err
 	}
 	if disk, err := checkOwnVolumes(view, i, wanted, from.SharedDisks); err != nil {
@@ -129,7 +143,9 @@ func (r *runner) planRefresh(view *state.View, i *state.Instance, from Origin, b
 }
 
 // receiveRefresh replaces the root volume and the snapshots as planned.
-func (r *runner) receiveRefresh(ctx context.Context, from Origin, plan snapshots.RefreshPlan, wanted *state.Instance, by *api.EventRequestor) error {
+func (r *runner) receiveRefresh(
+	ctx context.Context, from Origin, plan snapshots.RefreshPlan, wanted *state.Instance, by *api.EventRequestor,
+) error {
 	view, i, err := r.loadLinearizably(ctx) // the root disk may have grown
 	if err != nil {
 		return err

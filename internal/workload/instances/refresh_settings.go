@@ -5,31 +5,104 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
+	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/state"
 )
 
-// refreshedSettings returns the settings that a copy has after a client's refresh: those of the request, with the copy's own
-// volatile keys, and with the name and the pool of its root disk.
-func refreshedSettings(view *state.View, i *state.Instance, requested api.InstancePut) api.InstancePut {
-	put := Show(view, i, nil).InstancePut
-	put.Description, put.Ephemeral = requested.Description, requested.Ephemeral
-	if requested.Profiles != nil {
-		put.Profiles = requested.Profiles
+// A client refreshes a copy with two requests: the transfer, and then an update with the same settings, which are the source's. Taken
+// literally, that update would attach the source's volumes and drop the copy's safeguards. Incus's client does not mark it, so the
+// copy's member remembers the settings of the transfer, and recognizes the update by them.
+
+// refreshUpdateTimeout is how long after a transfer an update can belong to it.
+const refreshUpdateTimeout = 10 * time.Minute
+
+// A refreshRequest has the settings that a refresh asks for.
+type refreshRequest struct {
+	// InstancePut has nil fields where the copy's own settings stay.
+	api.InstancePut
+	// ownDisks is the result of refreshedDisks.
+	ownDisks []string
+}
+
+// settingsFor returns the settings that the copy i has after the refresh: those of the request, with the copy's own volatile keys,
+// volumes and root disk, and with its safeguards unless the request has a value for them, even an empty one.
+func (q refreshRequest) settingsFor(view *state.View, i *state.Instance) api.InstancePut {
+	next := i.Clone()
+	if q.Profiles != nil {
+		next.Profiles = q.Profiles
 	}
-	if requested.Config != nil {
-		put.Config = state.WithoutVolatile(requested.Config)
-		for key, value := range i.Config {
-			if state.IsVolatile(key) {
-				put.Config[key] = value
-			}
+	if q.Config != nil {
+		next.Config = withVolatileOf(q.Config, i.Config)
+	}
+	if q.Devices != nil {
+		next.Devices = refreshedDevices(view, i, state.RowDevices(q.Devices))
+	}
+	for _, name := range q.ownDisks {
+		if own := i.Devices[name]; state.IsVolumeDevice(own) {
+			next.Devices[name] = state.WithVolume(next.Devices[name], own["pool"], volumeName(own))
 		}
 	}
-	if requested.Devices != nil {
-		put.Devices = state.APIDevices(refreshedDevices(view, i, storedDevices(requested.Devices)))
+	requested := next.Clone()
+	keepSafeguards(view, i, next)
+	maps.Copy(next.Config, requested.Config)
+	for name, device := range requested.Devices {
+		next.Devices[name] = collect.Merge(next.Devices[name], device)
 	}
-	return put
+	next.Description, next.Ephemeral = q.Description, q.Ephemeral
+	return Show(view, next, nil).InstancePut
+}
+
+// withVolatileOf returns a copy of config that has the volatile keys of other.
+func withVolatileOf(config, other map[string]string) map[string]string {
+	config = collect.Merge(config, nil)
+	maps.DeleteFunc(config, func(key, _ string) bool { return state.IsVolatile(key) })
+	for key, value := range other {
+		if state.IsVolatile(key) {
+			config[key] = value
+		}
+	}
+	return config
+}
+
+// matches reports whether put has the settings of the request, apart from the volatile keys and the root disk, which clients adapt.
+func (q refreshRequest) matches(put api.InstancePut) bool {
+	withoutRoot := func(put api.InstancePut) map[string]map[string]string {
+		devices := storedDevices(put.Devices)
+		name, _ := state.RootDisk(devices)
+		delete(devices, name)
+		return devices
+	}
+	return slices.Equal(q.Profiles, put.Profiles) && maps.Equal(state.WithoutVolatile(q.Config), state.WithoutVolatile(put.Config)) &&
+		maps.EqualFunc(withoutRoot(q.InstancePut), withoutRoot(put), maps.Equal)
+}
+
+// expectUpdate remembers a refresh of i that has succeeded, unless the client's update can be taken literally.
+func (h *host) expectUpdate(view *state.View, i *state.Instance, q refreshRequest) {
+	h.refreshed.Delete(i.ID)
+	if q.Devices == nil || q.matches(q.settingsFor(view, i)) {
+		return
+	}
+	h.refreshed.Set(i.ID, &q)
+	time.AfterFunc(refreshUpdateTimeout, func() {
+		if h.refreshed.Get(i.ID) == &q {
+			h.refreshed.Delete(i.ID)
+		}
+	})
+}
+
+// completeRefresh returns the settings that an update of i stands for, and whether it is the second request of a refresh.
+func (h *host) completeRefresh(view *state.View, i *state.Instance, put api.InstancePut) (api.InstancePut, bool) {
+	q := h.refreshed.Get(i.ID)
+	if q == nil || !q.matches(put) {
+		return put, false
+	}
+	settings := q.settingsFor(view, i)
+	put.Config, put.Devices = withVolatileOf(settings.Config, put.Config), settings.Devices
+	return put, true
 }
 
 // refreshedDevices returns the requested devices with the root disk in the place of the copy's.

@@ -3,14 +3,28 @@ package instances
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/transferconn"
 )
+
+// refreshedDisks returns the disks of the copy i whose volumes a refresh replaces: those that mount the volume that a new copy would
+// get. A disk is left out if the request shares it, removes it, or gives it a volume that is neither the source's nor the copy's.
+func refreshedDisks(source, i *state.Instance, post api.InstancesPost) []string {
+	return collect.Filter(slices.Sorted(maps.Keys(i.Devices)), func(name string) bool {
+		original, own, requested := source.Devices[name], i.Devices[name], post.Devices[name]
+		isCopy := state.IsVolumeDevice(original) && state.IsVolumeDevice(own) &&
+			volumeName(own) == api.VolumeOfCopy(i.Name, volumeName(original))
+		stays := post.Devices == nil || namesSameVolume(requested, original) || namesSameVolume(requested, own)
+		return isCopy && stays && !slices.Contains(post.Source.SharedDisks, name)
+	})
+}
 
 // refreshedVolumes are the locked custom volumes of a copy that its refresh replaces, with their sources at the same positions.
 type refreshedVolumes struct {
@@ -46,7 +60,8 @@ func (v *refreshedVolumes) add(ctx context.Context, r *runner, sourceID, disk st
 	}
 	if n := slices.IndexFunc(v.targets, func(t storage.Target) bool { return t.Volume.ID == to.ID }); n >= 0 {
 		if v.sources[n].ID != from.ID {
-			return api.Errorf(api.BadRequest, "The volume %q cannot be refreshed from two volumes", to.Name).WithHint("name only one of its disks")
+			return api.Errorf(api.BadRequest, "The volume %q cannot be refreshed from two volumes", to.Name).
+				WithHint("omit one of its disks with -d %s,type=none", disk)
 		}
 		return nil
 	}
@@ -73,10 +88,6 @@ func (v *refreshedVolumes) add(ctx context.Context, r *runner, sourceID, disk st
 
 // refreshedPair returns the volumes of a disk in a source and in its copy i. It refuses one that is not the copy's alone.
 func refreshedPair(view *state.View, source, i *state.Instance, disk string) (from, to *state.Entity, err error) {
-	if !state.IsVolumeDevice(source.Devices[disk]) || !state.IsVolumeDevice(i.Devices[disk]) {
-		return nil, nil, api.Errorf(api.BadRequest, "The device %.80q is not a disk with a custom volume in both instances", disk).
-			WithHint("remove it from refresh_disks")
-	}
 	if from, err = view.VolumeFor(source, source.Devices[disk]); err != nil {
 		return nil, nil, err
 	}
@@ -85,7 +96,7 @@ func refreshedPair(view *state.View, source, i *state.Instance, disk string) (fr
 	}
 	if others := view.OtherUsers(to, i.ID); len(others) > 0 {
 		return nil, nil, api.Errorf(api.InUse, "The refresh would overwrite the volume %q, which %s uses", to.Name, nameOne(others, i)).
-			WithHint("detach it there first, or keep its content with -d %s,source=%s", disk, i.Devices[disk]["source"])
+			WithHint("detach it there first, or omit the disk with -d %s,type=none", disk)
 	}
 	return from, to, nil
 }

@@ -65,6 +65,7 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err != nil {
 		return err
 	}
+	put, endsRefresh := r.completeRefresh(view, i, put)
 	if err := schema.CheckMemoryLimit(i.Config, put.Config); err != nil {
 		return err
 	}
@@ -96,6 +97,9 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err != nil {
 		r.config = appliedConfig{} // in case the rollback fails, too
 		return errors.Join(err, undoResize(), r.configureFromStore(ctx))
+	}
+	if endsRefresh {
+		r.refreshed.Delete(i.ID)
 	}
 	_, had := view.Expand(i)
 	if _, has := view.Expand(next); acls.DifferIn(had, has) {

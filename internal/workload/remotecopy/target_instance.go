@@ -45,8 +45,6 @@ func checkPost(post api.InstancesPost, existing *state.Instance) error {
 		return api.Errorf(api.BadRequest, "An architecture must be specified in migration requests")
 	case post.InstanceType != "":
 		return api.Errorf(api.BadRequest, "A migration request cannot have an instance_type").WithHint("set limits.cpu and limits.memory")
-	case len(post.Source.RefreshDisks) > 0:
-		return api.Errorf(api.BadRequest, "A migration request cannot refresh volumes").WithHint("use incus storage volume copy --refresh")
 	case post.Start && existing != nil:
 		return api.Errorf(api.BadRequest, "A refresh cannot start the instance").WithHint("start it afterwards")
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // copyOrRefresh calls transfer, which sends post. With --refresh it then gives an existing copy the settings of post. The
-// server does not apply those, but refuses the transfer if it would refuse them.
+// server does not apply those, but refuses the transfer if it would refuse them. It keeps the copy's volumes and safeguards.
 func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post *api.InstancesPost, f copyFlags, transfer func() error) error {
 	if !f.refresh {
 		return transfer()
@@ -30,13 +30,7 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post *api
 	if err := checkRefreshFlags(existing, f); err != nil {
 		return err
 	}
-	inherited, err := profileSettings(ctx, to, post.Profiles)
-	if err != nil {
-		return err
-	}
-	keepSafeguards(post.InstancePut, inherited, existing, f)
 	keepProtection(*post, f, existing.Config[protectionKey])
-	keepVolumes(post, existing)
 	keepRootDisk(post.Devices, existing)
 	if err := growRootDisk(ctx, a, to, existing, post.Devices[rootDiskName(post.Devices)]["size"]); err != nil {
 		return err
@@ -61,59 +55,6 @@ func keepRootDisk(devices map[string]api.ConfigMap, existing *api.Instance) {
 		devices[own] = root
 	case existing.Devices[own] != nil:
 		devices[own] = existing.Devices[own]
-	}
-}
-
-// keepVolumes gives the disks among the source's devices the volumes that were copied with the instance, and asks to refresh those.
-func keepVolumes(post *api.InstancesPost, existing *api.Instance) {
-	for _, name := range slices.Sorted(maps.Keys(post.Devices)) {
-		disk, own := post.Devices[name], existing.Devices[name]
-		if post.Source.Type != "copy" || !isVolumeDisk(disk) || !isVolumeDisk(own) || slices.Contains(post.Source.SharedDisks, name) {
-			continue
-		}
-		original, _, _ := strings.Cut(disk["source"], "/")
-		if volume, _, _ := strings.Cut(own["source"], "/"); volume == api.VolumeOfCopy(existing.Name, original) {
-			disk["pool"], disk["source"] = own["pool"], volume+strings.TrimPrefix(disk["source"], original)
-			post.Source.RefreshDisks = append(post.Source.RefreshDisks, name)
-		}
-	}
-}
-
-// profileSettings returns the keys and the devices that profiles provide. It skips a missing one, which the server reports.
-func profileSettings(ctx context.Context, c *client.Client, names []string) (api.ProfilePut, error) {
-	all := api.ProfilePut{Config: api.ConfigMap{}, Devices: map[string]api.ConfigMap{}}
-	for _, name := range names {
-		profile, _, err := c.Profile(ctx, name)
-		if errors.Is(err, api.NotFound) {
-			continue
-		} else if err != nil {
-			return all, err
-		}
-		maps.Copy(all.Config, profile.Config)
-		maps.Copy(all.Devices, profile.Devices)
-	}
-	return all, nil
-}
-
-// keepSafeguards adds the copy's safeguards to the source's settings put, unless those or a flag set them. inherited comes from the
-// profiles in put.
-func keepSafeguards(put api.InstancePut, inherited api.ProfilePut, existing *api.Instance, f copyFlags) {
-	for key, value := range existing.ExpandedConfig {
-		if api.IsSafeguardKey(key) && put.Config[key] == "" && inherited.Config[key] != value && !setsKey(f.config, key) {
-			put.Config[key] = value
-		}
-	}
-	for name, current := range existing.ExpandedDevices {
-		for key, value := range current {
-			nic, isOwn := put.Devices[name]
-			if !isOwn {
-				nic = maps.Clone(inherited.Devices[name])
-			}
-			if nic["type"] == "nic" && api.IsSafeguardOption(key) && nic[key] == "" && !setsKey(f.devices, name+","+key) {
-				nic[key] = value
-				put.Devices[name] = nic
-			}
-		}
 	}
 }
 
