@@ -1,7 +1,6 @@
 package backups_test
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 
@@ -55,7 +54,7 @@ func TestRestoreKeepsSafeguardsAndNamesTheDevicesThatItDetaches(t *testing.T) {
 	})
 }
 
-func TestRestoreOfAFormerCopyDoesNotAdviseARollbackOfTheOriginal(t *testing.T) {
+func TestRestoreOfAFormerCopyFillsItsOwnVolumeAndLeavesTheOriginals(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		source := api.InstanceSource{Type: "copy", Source: "web", SharedDisks: []string{"data"}}
@@ -65,9 +64,16 @@ func TestRestoreOfAFormerCopyDoesNotAdviseARollbackOfTheOriginal(t *testing.T) {
 		disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "own", "path": "/data"}
 		c.must(c.first.Do(c.Context(), "PATCH", "/1.0/instances/twin", map[string]any{"devices": map[string]any{"data": disk}}, nil))
 
-		var warnings []string
-		c.api = c.first.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
-		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
-		fixture.RequireMentions(t, fmt.Errorf("%q", warnings), "belongs to another instance", "--volume local/data "+b.ID[:8]+" --as NAME")
+		c.write("web", "data", "two")
+		for _, post := range []api.OffsiteRestorePost{{}, {DiskOnly: true}, {Overwrite: b.SubjectID}} {
+			c.write("twin", "own", "three")
+			post.Replace = true
+			c.must(c.restore(b, post))
+			c.requireContent("twin", "own", "one one")
+			c.requireContent("web", "data", "two two")
+			if source := fixture.InstanceRow(c.first, "twin").Devices["data"]["source"]; source != "own" {
+				t.Fatalf("the disk mounts %q", source)
+			}
+		}
 	})
 }
