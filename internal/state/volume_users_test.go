@@ -1,9 +1,12 @@
 package state
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 // diskIn returns a profile that has the volume "data", or a directory of it.
@@ -76,5 +79,39 @@ func TestVolumeKeepsItsNameWhileItsUsersCannotFollow(t *testing.T) {
 			prepare(w)
 			w.says(api.InUse, "The storage volume is currently in use", KindEntityRename, rename)
 		})
+	}
+}
+
+func TestOtherUsersOfAVolumeAreFoundWithoutExaminingUnrelatedInstances(t *testing.T) {
+	w := host(t)
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "own", Config: map[string]string{ProjectFeatureVolumes: "true"}}})
+	w.must(KindProjectCreate, ProjectCreate{Project: Project{Name: "heir", Config: map[string]string{ProjectFeatureVolumes: "false"}}})
+	w.must(KindEntityCreate, dataVolume("v1", "default", "id1", api.VolumeFilesystem))
+	w.must(KindEntityCreate, dataVolume("v2", "own", "id1", api.VolumeFilesystem))
+	w.must(KindProfileCreate, diskIn("default", "p", "data/logs"))
+	for _, project := range []string{"default", "heir", "own"} {
+		both, inheriting := withVolume(project+"1", "c1", project), container(project+"2", "c2")
+		both.Instance.Profiles = []string{"p"}
+		inheriting.Instance.Project, inheriting.Instance.Profiles = project, []string{"p"}
+		w.must(KindInstanceCreate, both)
+		w.must(KindInstanceCreate, inheriting)
+		w.must(KindInstanceCreate, withVolume(project+"3", "c3", project))
+	}
+	users := func(id string) string {
+		volume, _ := w.s.View().Entity(id)
+		return strings.Join(collect.Map(w.s.View().OtherUsers(volume, "default1"), func(i *Instance) string { return i.ID }), " ")
+	}
+	for id, want := range map[string]string{"v1": "default2 default3 heir1 heir2 heir3", "v2": "own1 own2 own3"} {
+		if got := users(id); got != want {
+			t.Errorf("the users of %s are %q, want %q", id, got, want)
+		}
+	}
+	before := testing.AllocsPerRun(10, func() { users("v1") })
+	for n := range 1000 {
+		name := fmt.Sprint("unrelated", n)
+		w.must(KindInstanceCreate, container(name, name))
+	}
+	if after := testing.AllocsPerRun(10, func() { users("v1") }); after > 2*before {
+		t.Errorf("1,000 other instances raise the allocations from %v to %v", before, after)
 	}
 }

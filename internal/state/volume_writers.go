@@ -3,6 +3,7 @@ package state
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -30,10 +31,26 @@ func (v *View) Writes(i *Instance, volume *Entity) bool {
 	return slices.Contains(v.WritableVolumes(i), volume.ID)
 }
 
-// OtherUsers returns the instances that mount a custom volume, except the one with an ID.
+// OtherUsers returns the instances that mount a custom volume, except the one with an ID. It examines only the instances whose
+// devices or profiles have the volume's name.
 func (v *View) OtherUsers(volume *Entity, id string) []*Instance {
-	return collect.Filter(v.InstancesOn(volume.Home()), func(i *Instance) bool {
-		return i.ID != id && i.Phase != InstanceDeleting && v.Mounts(i, volume)
+	key := useKey(EntityVolume, volume.Pool, volume.Name)
+	var named []*Instance
+	var profiles []*Profile
+	if volume.Project == api.DefaultProject { // other projects may inherit it
+		named, profiles = instanceTable.withPrefix(v.txn, "use", key), profileTable.withPrefix(v.txn, "use", key)
+	} else {
+		named, profiles = instanceTable.list(v.txn, "use", key+volume.Project), profileTable.list(v.txn, "use", key+volume.Project)
+		for _, p := range profileTable.list(v.txn, "use", key+api.DefaultProject) {
+			named = append(named, instanceTable.list(v.txn, "profile", profileUserKey(p.Name, volume.Project))...)
+		}
+	}
+	for _, p := range profiles {
+		named = append(named, instancesByProfile(v.txn, p)...)
+	}
+	slices.SortFunc(named, func(a, b *Instance) int { return strings.Compare(a.ID, b.ID) })
+	return collect.Filter(slices.Compact(named), func(i *Instance) bool {
+		return i.ID != id && i.Phase != InstanceDeleting && i.MemberID == volume.Home() && v.Mounts(i, volume)
 	})
 }
 

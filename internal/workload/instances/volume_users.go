@@ -63,8 +63,9 @@ func (h *host) setMounted(instance string, volumes []string) {
 // VolumeUsers returns this member's instances whose containers are not stopped and may have a custom volume mounted. There
 // can be no new ones while the caller holds the volume's Exclusive, Quiesce or Fill lock.
 func (h *host) VolumeUsers(view *state.View, volume *state.Entity) (users []*state.Instance, err error) {
+	attached := view.OtherUsers(volume, "")
 	for _, i := range view.InstancesOn(h.cfg.Store.ID()) {
-		if !slices.Contains(h.mounted.Get(i.ID), volume.ID) && !view.Mounts(i, volume) {
+		if !slices.Contains(h.mounted.Get(i.ID), volume.ID) && !slices.Contains(attached, i) {
 			continue
 		}
 		status, err := h.status(i.ID)
