@@ -156,8 +156,8 @@ func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
 	return nil
 }
 
-// prepareInitialDisks prepares the disks of a new instance, once its root volume exists. had are the expanded devices that belong to
-// those files, as in the source of a copy; nil for an image.
+// prepareInitialDisks prepares the disks of a new or rebuilt instance, once its root volume exists. had are the expanded devices that
+// belong to those files, as in the source of a copy; nil for an image.
 func (h *host) prepareInitialDisks(ctx context.Context, i *state.Instance, had map[string]map[string]string) error {
 	view := h.cfg.Store.Local().View
 	_, devices := view.Expand(i)

@@ -34,7 +34,12 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 			if err := r.cancelFailedStart(ctx, i, by); err != nil {
 				return err
 			}
-			return r.rebuild(ctx, image, config, by, func(next *state.Instance) error { return r.unpackImage(ctx, next, progress) })
+			return r.rebuild(ctx, image, config, by, func(next *state.Instance) error {
+				if err := r.unpackImage(ctx, next, progress); err != nil {
+					return err
+				}
+				return r.prepareInitialDisks(ctx, next, nil)
+			})
 		})
 	}, nil
 }
