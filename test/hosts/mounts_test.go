@@ -53,6 +53,17 @@ func TestNewVolumeNeverHidesFiles(t *testing.T) {
 		incus exec system -- busybox ls /var/db`, "^$")
 }
 
+func TestRebuildHidesNoFilesOfTheImage(t *testing.T) {
+	h := withApplications(t)
+	h.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	next := servers.Image(t, "for dir in a b; do mkdir -p rootfs/srv/$dir; echo new >rootfs/srv/$dir/file; done")
+	h.incus("image", "import", next, "--alias", "next")
+	h.sh(`incus create tiny c --volume a:/srv/a --volume b:/srv/b:ro`, "")
+	h.failsWith("incus rebuild next c", hidesFiles+`"/srv/b"`)
+	h.sh(`echo own | incus storage volume file push - local b/file; incus rebuild -q next c; incus start c
+		incus file pull c/srv/a/file c/srv/b/file -`, "new\nown$")
+}
+
 func TestFilesBeneathADiskOfAStoppedContainerAreRefused(t *testing.T) {
 	h := withApplications(t)
 	h.sh(`incus image import --alias tiny `+servers.TinyImage(t)+`; incus init tiny c; echo old | incus file push -p - c/srv/data/a
@@ -103,6 +114,13 @@ func TestExportWithoutRoomForItsCopyNamesTheNextStep(t *testing.T) {
 	const export = `incus storage volume export small data "$INCUS_DIR/data.tar" --compression none`
 	h.failsWith(export, "(?s)MiB free.*stop the container")
 	h.sh("incus stop --force c; "+export, "exported")
+
+	t.Log("a forced deletion ends an export that reads in place")
+	h.sh(`incus delete c; incus storage volume delete small data; incus create -q --empty big --storage small
+		head -c 140M /dev/zero | incus file push -p - big/file`, "")
+	h.sh(`{ incus export -q big - --compression none || echo failed >"$INCUS_DIR/result"; } | {
+			head -c 1; incus delete big 2>&1 || incus delete --force big; cat >/dev/null; }
+		cat "$INCUS_DIR/result"`, `(?s)busy running a "copy" operation.*\nfailed`)
 }
 
 func TestRecreatedContainerFindsItsVolumeAndItsPort(t *testing.T) {

@@ -217,21 +217,23 @@ func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {
 	})
 }
 
-// readCurrent calls read with the content of a source at one moment. An idle source needs no copy, so a nearly full pool can still
-// be exported.
+// readCurrent calls read with the content of a source at one moment. The client decides how long that takes, so an idle source is
+// captured too, and its containers can start meanwhile. It is read in place only if its pool has no room for the capture.
 func (e *Export) readCurrent(ctx context.Context, from *source, read func(path string) error) error {
-	if admit, isIdle := from.ExcludeWriters(ctx); isIdle {
-		defer admit()
-		return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
-	}
 	captured, release, err := from.Capture(ctx)
-	if errors.Is(err, api.DiskFull) {
-		return api.AsError(err).WithHint("free space in the pool, or stop the container: the export of idle files needs no copy")
-	} else if err != nil {
+	if err == nil {
+		defer release()
+		return read(captured.Path)
+	}
+	if !errors.Is(err, api.DiskFull) {
 		return err
 	}
-	defer release()
-	return read(captured.Path)
+	admit, isIdle := from.ExcludeWriters(ctx)
+	if !isIdle {
+		return api.AsError(err).WithHint("free space in the pool, or stop the container: the export of idle files needs no copy")
+	}
+	defer admit()
+	return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
 }
 
 func (e *Export) writeArchive(ctx context.Context, from *source, to io.Writer, fill func(*format.Writer) error) error {

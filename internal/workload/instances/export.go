@@ -41,18 +41,18 @@ func (e *Export) ExcludeWriters(ctx context.Context) (admit func(), isIdle bool)
 	return func() { admitSessions(); e.Release() }, true
 }
 
-// Capture captures the root volume, and then calls Release; see storage.Manager.Capture.
+// Capture captures the root volume, and calls Release if that succeeds; see storage.Manager.Capture.
 func (e *Export) Capture(ctx context.Context) (c storage.Captured, release func(), err error) {
-	defer e.Release()
 	g, err := e.lock.openGroup(ctx, e.View, e.Row, noVolumes, opCopy)
 	if err != nil {
 		return c, nil, err
 	}
-	defer g.close()
 	captured, release, err := e.lock.r.cfg.Volumes.Capture(ctx, g.sources, g.freezer())
+	g.close()
 	if err != nil {
 		return c, nil, err
 	}
+	e.Release()
 	return captured[0], release, nil
 }
 
