@@ -11099,12 +11099,6 @@ components:
         refresh:
           description: '`refresh` updates an existing copy.'
           type: boolean
-        refresh_disks:
-          description: '`refresh_disks` names the disk devices of an existing copy whose volumes a refresh replaces by those of the source''s devices of the same names. Incus does not have this field.'
-          type: array
-          nullable: true
-          items:
-            type: string
         refresh_exclude_older:
           description: '`refresh_exclude_older` skips the snapshots that are older than the copy''s newest.'
           type: boolean
@@ -11119,7 +11113,7 @@ components:
           description: '`server`, if not empty, is the URL of an image server, with its `protocol` and `certificate`.'
           type: string
         shared_disks:
-          description: '`shared_disks` names the disk devices of a copy that mount their volumes as they are, even if other instances use those. The other writable disks that a new copy has from its source get copies of their volumes; see VolumeOfCopy. Incus does not have this field.'
+          description: '`shared_disks` names the disk devices of a copy that mount their volumes as they are, even if other instances use those. The other writable disks that a new copy has from its source get copies of their volumes; see VolumeOfCopy. A refresh replaces the content of those copies, unless their disks are named here. Incus does not have this field.'
           type: array
           nullable: true
           items:
