@@ -60,6 +60,12 @@ func TestAFailedExportIsRefusedOrAborted(t *testing.T) {
 	b := newFixture(t)
 	b.inEachProject()
 	b.instance("c", false)
+	b.machine.FailOn(func(action, _ string) error { // the export then reads in place, from fakeArchives
+		if action == "capture" {
+			return api.DiskFull
+		}
+		return nil
+	})
 	export := request{method: "POST", path: "/1.0/instances/c/backups", body: `{"compression_algorithm":"none"}`, header: map[string]string{"Accept": binaryType}}
 	b.withBackups(fakeArchives{})
 	wantRefusal(t, b.do(export), http.StatusServiceUnavailable, api.Unavailable, "The disk is gone")
