@@ -283,7 +283,8 @@ func (c *copySource) clone(ctx context.Context, sources []storage.Source, target
 	}
 	root := targets[0]
 	for from, to := range root.Snapshots {
-		if err := c.cfg.Volumes.CloneVolume(ctx, root.Pool, storage.SnapshotVolume(from), root.Volume.Snapshot(to)); errors.Is(err, api.NotFound) {
+		err := c.cfg.Volumes.CloneVolume(ctx, root.Pool, storage.SnapshotVolume(from), root.Volume.Snapshot(to))
+		if errors.Is(err, api.NotFound) {
 			round.Missing = append(round.Missing, from)
 		} else if err != nil {
 			return round, err

@@ -52,7 +52,8 @@ func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *sta
 		r.endRun()
 		r.stoppedByDaemon = true
 	case errors.Is(err, api.NotShutDown):
-		r.cfg.Log.Warn("a container of this evacuated member has not shut down, and keeps running", "instance", i.Name, "project", i.Project)
+		r.cfg.Log.Warn("a container of this evacuated member has not shut down, and keeps running",
+			"instance", i.Name, "project", i.Project)
 		r.run.outlastedEvacuation = true
 	case evacuated.Err() == nil:
 		return err

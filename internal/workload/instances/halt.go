@@ -141,8 +141,10 @@ func DescribeWait(timeout time.Duration, all ...*state.Instance) string {
 
 // ErrNotShutDown is the failure of planned work whose containers have outlasted their timeout.
 func ErrNotShutDown(timeout time.Duration, all ...*state.Instance) error {
-	return api.Errorf(api.Conflict, "The container of %s has not shut down within %.0f s, and keeps running", Summarize(all), timeout.Seconds()).
+	return api.Errorf(api.Conflict, "The container of %s has not shut down within %.0f s, and keeps running",
+		Summarize(all), timeout.Seconds()).
 		WithDetail(api.NotShutDown).
-		WithHint("repeat the command when it has finished; or permit a kill, with --kill-after SECONDS or with: incus config set %s %s=SECONDS",
+		WithHint("repeat the command when it has finished; or permit a kill, with --kill-after SECONDS or with: "+
+			"incus config set %s %s=SECONDS",
 			commandTarget(all[0]), state.ShutdownTimeoutKey)
 }

@@ -73,7 +73,8 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPo
 			}
 			defer from.close()
 			return r.refreshFrom(ctx, Origin{
-				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut, SharedDisks: shared, ownDisks: disks,
+				ID: source.ID, Image: from.row.Image, Config: from.row.Config, Settings: post.InstancePut,
+				SharedDisks: shared, ownDisks: disks,
 				Snapshots: from.view.Snapshots(source.ID), WithoutSnapshots: options.InstanceOnly, ExcludeOlder: options.RefreshExcludeOlder,
 				Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
 					return from.copyTo(ctx, append([]storage.Target{target}, volumes.targets...), progress.Under(progressCopy))

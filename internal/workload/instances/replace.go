@@ -168,7 +168,8 @@ func (t *restoration) switchOver(ctx context.Context) error {
 	if volumes, _, err := t.selectVolumes(view, i); err != nil {
 		return err
 	} else if !slices.Equal(volumes, t.volumes) {
-		return api.Errorf(api.Conflict, "A volume of the instance was attached or detached during the restore").WithHint("repeat the command")
+		return api.Errorf(api.Conflict, "A volume of the instance was attached or detached during the restore").
+			WithHint("repeat the command")
 	}
 	return t.record(ctx, i, next, true)
 }

@@ -18,7 +18,9 @@ import (
 
 // PrepareRestore prepares to return an instance of this member to the snapshot that put names, as Service.Replace does.
 // It adds its warnings to ctx.
-func (s Snapshots) PrepareRestore(ctx context.Context, view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) (Task, error) {
+func (s Snapshots) PrepareRestore(
+	ctx context.Context, view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor,
+) (Task, error) {
 	name := strings.TrimPrefix(put.Restore, i.Name+"/")
 	snap, ok := view.SnapshotNamed(i.ID, name)
 	switch {
@@ -54,7 +56,9 @@ func errNoSnapshot(i *state.Instance, name string) error {
 }
 
 // replacementFrom returns the content of a snapshot. Without put.DiskOnly, that includes the volumes that were taken with it.
-func (h *host) replacementFrom(view *state.View, i *state.Instance, snap *state.Snapshot, put api.InstancePut) (with Replacement, err error) {
+func (h *host) replacementFrom(
+	view *state.View, i *state.Instance, snap *state.Snapshot, put api.InstancePut,
+) (with Replacement, err error) {
 	with = Replacement{
 		Source: i.Name + "/" + snap.Name, Settings: snap, DiskOnly: put.DiskOnly, OverwriteShared: put.OverwriteShared,
 		Root: h.cloneOf(snap), Volumes: map[string]storage.Creator{},

@@ -23,7 +23,8 @@ func checkOwnVolumes(view *state.View, before, next *state.Instance, shared []st
 			continue
 		}
 		if volume, others := takenVolume(view, before, next, next.Devices[name]); len(others) > 0 {
-			return name, api.Errorf(api.InUse, "The disk %.80q would write to the volume %q, which %s uses", name, volume.Name, nameOne(others, next))
+			return name, api.Errorf(api.InUse, "The disk %.80q would write to the volume %q, which %s uses",
+				name, volume.Name, nameOne(others, next))
 		}
 	}
 	return "", nil
@@ -74,7 +75,9 @@ func withVolumeOf(device, other map[string]string) map[string]string {
 }
 
 // resolveDisks is View.ResolveParts, and also resolves the disks whose volumes are no parts of the snapshot; see followDisks.
-func resolveDisks(view *state.View, i *state.Instance, snap *state.Snapshot) (settings *state.Snapshot, parts []*state.Snapshot, err error) {
+func resolveDisks(
+	view *state.View, i *state.Instance, snap *state.Snapshot,
+) (settings *state.Snapshot, parts []*state.Snapshot, err error) {
 	if settings, parts, err = view.ResolveParts(i, snap); err == nil {
 		followDisks(view, i, snap, settings.Instance.Devices, parts)
 	}
@@ -106,7 +109,8 @@ func checkForeignDisks(view *state.View, i *state.Instance, snap *state.Snapshot
 	}
 	for _, name := range slices.Sorted(maps.Keys(snap.Instance.Devices)) {
 		if volume, _ := takenVolume(view, i, i, snap.Instance.Devices[name]); volume != nil {
-			return api.Errorf(api.InUse, "The snapshot %q was taken of another instance, whose volume %q it would attach", snap.Name, volume.Name).
+			return api.Errorf(api.InUse, "The snapshot %q was taken of another instance, whose volume %q it would attach",
+				snap.Name, volume.Name).
 				WithHint("first attach the right volume as the disk %+.80q, or restore only the files with --diskonly", name)
 		}
 	}
@@ -149,9 +153,11 @@ func (with Replacement) selectVolumes(view *state.View, i *state.Instance) (ids,
 		case with.OverwriteShared:
 			ids = append(ids, id)
 		case writes && !with.DiskOnly:
-			return nil, nil, refusal.WithHint("to roll it back for all its users, add --overwrite; --diskonly keeps it, and the configuration")
+			return nil, nil, refusal.WithHint("to roll it back for all its users, add --overwrite; " +
+				"--diskonly keeps it, and the configuration")
 		default:
-			warnings = append(warnings, fmt.Sprintf("the volume %+q keeps its content, because %s uses it too", volume.Name, nameOne(others, i)))
+			warnings = append(warnings, fmt.Sprintf("the volume %+q keeps its content, because %s uses it too",
+				volume.Name, nameOne(others, i)))
 		}
 	}
 	return ids, warnings, nil

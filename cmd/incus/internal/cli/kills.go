@@ -11,7 +11,8 @@ import (
 
 // AddKillAfterFlag adds --kill-after to a command that shuts containers down. *seconds stays nil without the flag.
 func AddKillAfterFlag(cmd *cobra.Command, seconds **int) {
-	cmd.Flags().Func("kill-after", "Kill a container that has not shut down after `SECONDS`, instead of failing after 600", func(text string) error {
+	const usage = "Kill a container that has not shut down after `SECONDS`, instead of failing after 600"
+	cmd.Flags().Func("kill-after", usage, func(text string) error {
 		n, err := strconv.Atoi(text)
 		if err != nil {
 			return api.Errorf(api.BadRequest, "it is not a number of seconds")

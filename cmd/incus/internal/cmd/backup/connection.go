@@ -107,7 +107,8 @@ func addRepository(ctx context.Context, a *cli.App, c *client.Client, post api.B
 	if r, _, err := c.BackupRepository(ctx, post.Name); err == nil && r.Default {
 		report("%s", defaultNotice)
 	}
-	report("Store the recovery kit outside the cluster, and then run: incus backup repo confirm %s --kit FILE", post.Name)
+	report("Store the recovery kit outside the cluster, and then run: "+
+		"incus backup repo confirm %s --kit FILE", post.Name)
 	return nil
 }
 

@@ -32,7 +32,8 @@ func kitCommand(r *repoResource) *cobra.Command {
 			}
 			err = kit.Create(path, name, connection)
 			if errors.Is(err, fs.ErrExist) {
-				return api.Errorf(api.Conflict, "%s exists, and may be the only kit of another repository", path).WithHint("choose another file")
+				return api.Errorf(api.Conflict, "%s exists, and may be the only kit of another repository", path).
+					WithHint("choose another file")
 			}
 			return r.App.ReportSuccess(err, "Recovery kit of %s written to %s", name, path)
 		})

@@ -73,7 +73,8 @@ func acknowledgeCommand(r *repoResource) *cobra.Command {
 			r.App.Infof("Vanished backups acknowledged: %.0f", count)
 			return nil
 		})
-	cmd.Long = cmd.Short + ".\n\nAfter backups were deleted with restic, or lost, incus backup verify fails and names them until you run this\n" +
+	cmd.Long = cmd.Short + ".\n\n" +
+		"After backups were deleted with restic, or lost, incus backup verify fails and names them until you run this\n" +
 		"command. It deletes nothing."
 	cmd.Example = r.Example(api.RepositoryAcknowledge, "")
 	return cmd

@@ -72,7 +72,8 @@ func restoreCommand(a *cli.App) *cobra.Command {
 	flags.BoolVarP(&f.yes, "yes", "y", false, "Do not prompt for confirmation")
 	flags.BoolVar(&f.missing, "missing", false, "Restore everything that the cluster has lost")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "With --missing, only say what would be restored, and where")
-	flags.BoolVar(&f.overwrite, "overwrite", false, "Replace the data even if the backup is of another instance or volume, or a volume is shared")
+	flags.BoolVar(&f.overwrite, "overwrite", false,
+		"Replace the data even if the backup is of another instance or volume, or a volume is shared")
 	a.AddTargetFlag(cmd, &f.target)
 	cmd.Flag("target").Usage = "Restore on `MEMBER`; with --missing, only what has no member"
 	return cmd

@@ -114,7 +114,9 @@ func copyInstance(ctx context.Context, a *cli.App, source, destination string, f
 
 // sourceOptions returns the options of the request for a copy with these devices. A disk whose source a flag names is attached as it is.
 func (f copyFlags) sourceOptions(devices map[string]api.ConfigMap) api.InstanceSource {
-	s := api.InstanceSource{InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh, RefreshExcludeOlder: f.excludeOlder}
+	s := api.InstanceSource{
+		InstanceOnly: f.instanceOnly, AllowInconsistent: f.inconsistent, Refresh: f.refresh, RefreshExcludeOlder: f.excludeOlder,
+	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		if isVolumeDisk(devices[name]) && (f.shareVolumes || setsKey(f.devices, name+",source")) {
 			s.SharedDisks = append(s.SharedDisks, name)

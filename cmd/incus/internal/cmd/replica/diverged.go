@@ -15,7 +15,8 @@ import (
 )
 
 func divergedCommand(a *cli.App) *cobra.Command {
-	return cli.NewGroup("diverged", "Manage the data that were kept after a takeover, a repair or a restore", divergedListCommand(a), recoverCommand(a), discardCommand(a))
+	return cli.NewGroup("diverged", "Manage the data that were kept after a takeover, a repair or a restore",
+		divergedListCommand(a), recoverCommand(a), discardCommand(a))
 }
 
 func divergedListCommand(a *cli.App) *cobra.Command {
@@ -95,7 +96,8 @@ func discardCommand(a *cli.App) *cobra.Command {
 			}
 			question := fmt.Sprintf("Delete what %s wrote on %s after %s? (yes/no) [default=no]: ", d.Instance, d.Location, a.FormatTime(d.DivergedAt))
 			if d.Cause == api.DivergedByRepair || d.Cause == api.DivergedByRestore {
-				question = fmt.Sprintf("Delete the version of %s that %s has kept on %s? (yes/no) [default=no]: ", d.Instance, d.Location, a.FormatTime(d.CreatedAt))
+				question = fmt.Sprintf("Delete the version of %s that %s has kept on %s? (yes/no) [default=no]: ",
+					d.Instance, d.Location, a.FormatTime(d.CreatedAt))
 			}
 			if err := a.ConfirmUnless(cmd.Context(), yes, question); err != nil {
 				return err

@@ -150,7 +150,8 @@ func verifyCommand(a *cli.App) *cobra.Command {
 			}
 			if difference, _ := op.Metadata["difference"].(string); difference != "" {
 				advice, _ := op.Metadata["advice"].(string)
-				_, err = fmt.Fprintf(a.Stdout, "%s\nThe replica of %s has been repaired; %s.\n", difference, name, cmp.Or(advice, "check the disks of both members"))
+				_, err = fmt.Fprintf(a.Stdout, "%s\nThe replica of %s has been repaired; %s.\n",
+					difference, name, cmp.Or(advice, "check the disks of both members"))
 			} else {
 				_, err = fmt.Fprintf(a.Stdout, "The replica of %s equals its source, as of its last round.\n", name)
 			}
