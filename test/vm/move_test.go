@@ -20,7 +20,7 @@ func TestMoves(t *testing.T) {
 		g.says("incus storage volume move -q "+from+"/v "+pool+"/v >/dev/null; incus storage volume file pull "+pool+" v/marker -", "^data$")
 		from = pool
 	}
-	g.says("incus snapshot restore c snap0; incus exec c -- cat /marker", "^first$")
+	g.says("incus snapshot restore c snap0 2>/dev/null; incus exec c -- cat /marker", "^first$")
 	g.sh("incus storage volume snapshot restore default v snap0; incus delete -f c; incus storage volume delete default v")
 	g.await(listVolumes, "^$")
 	g.sh("for p in second thin thick; do incus storage delete $p; done")

@@ -45,8 +45,8 @@ func TestOffsiteBackups(t *testing.T) {
 			g.sh(in + `incus storage volume create $p v-$p size=32MiB; incus launch tiny $c -s $p
 				incus storage volume attach $p v-$p $c /data; write $c saved; incus backup create $c
 				write $c snapshot; incus snapshot create $c s --with-volumes; write $c later`)
-			g.says(in+"incus snapshot restore $c s; incus exec $c"+read, "^snapshot\nsnapshot$")
-			g.says(in+"incus backup restore $c >/dev/null; incus exec $c"+read, "^saved\nsaved$")
+			g.says(in+"incus snapshot restore $c s 2>/dev/null; incus exec $c"+read, "^snapshot\nsnapshot$")
+			g.says(in+"incus backup restore $c >/dev/null 2>&1; incus exec $c"+read, "^saved\nsaved$")
 		})
 	}
 	g.run("from ZFS to LVM", func(g *guest) {

@@ -18,6 +18,15 @@ func TestReplicas(t *testing.T) {
 	// Files of one and of several large ZFS records, which change a little after the roles have been reversed.
 	const inZFS, checksums = "incus exec default -- sh -ec ", "incus exec default -- busybox md5sum /srv/512 /srv/3072"
 	one.sh("incus storage volume set default data zfs.blocksize=1MiB; " + inZFS + "'for k in 512 3072; do busybox dd if=/dev/urandom of=/srv/$k bs=1k count=$k; done'")
+	one.run("a damaged file on LVM", func(g *guest) {
+		g.sh(`incus exec thin -- sh -c 'echo intact-rows >/srv/rows'; sleep 2; incus replica sync -q thin; sync
+			device=/dev/thin/custom_default_data; at=$(grep -abom1 intact-rows $device | cut -d: -f1)
+			printf broken | dd of=$device bs=1 seek=$at conv=notrunc,fsync; echo 3 >/proc/sys/vm/drop_caches`)
+		g.fails("incus replica promote -q thin", "no program has changed them")
+		g.sh("incus replica verify thin; incus replica diverged recover thin kept")
+		g.says(`volume=$(incus config device get kept data source); incus storage volume file pull thin $volume/rows - --target server2
+			incus delete kept; incus storage volume delete thin $volume --target server2 >/dev/null`, "^intact-rows$")
+	})
 	one.sh(write("first") + "; " + each + "incus replica promote -q $c; done")
 	one.says(read, "^first first first first$")
 	one.sh(inZFS + "'for k in 512 3072; do echo changed | busybox dd of=/srv/$k bs=1k seek=200 conv=notrunc; done'")

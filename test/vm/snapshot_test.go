@@ -16,7 +16,14 @@ func TestSnapshotsAndExports(t *testing.T) {
 			g.sh(in + `volume create $p v size=32MiB; incus launch tiny c -s $p; volume attach $p v c /data
 				for s in one two; do write $s; incus snapshot create c $s; volume snapshot create $p v $s; done; write three`)
 			g.says(in+"incus snapshot restore c one; incus exec c -- cat /marker; incus snapshot list c -f csv -c n",
-				"^Warning: the attached volume \"v\" was not restored.*\none\none\ntwo$")
+				`(?s)the attached volume "v" was not restored.*\none\none\ntwo$`)
+
+			// A copy and an export of the running container have their own data.
+			g.sh(in + "incus copy c b --instance-only; incus export -f c running.tgz --instance-only; write four")
+			g.says(in+"incus file pull b/marker -; volume file pull $p b-v/marker -; tar -xOzf running.tgz backup/container/rootfs/marker",
+				"^one\nthree\none$")
+			g.sh(in + "incus delete b; volume delete $p b-v; write one")
+
 			g.says(in+"incus stop -f c; volume snapshot restore $p v one; volume file pull $p v/marker -", "^one$")
 			g.says(in+"volume copy -q $p/v/two $p/w >/dev/null; volume file pull $p w/marker -; volume delete $p w >/dev/null", "^two$")
 
