@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"incusd/api"
@@ -62,7 +63,7 @@ func TestAFailedExportIsRefusedOrAborted(t *testing.T) {
 	b.instance("c", false)
 	b.machine.FailOn(func(action, _ string) error { // the export then reads in place, from fakeArchives
 		if action == "capture" {
-			return api.DiskFull
+			return syscall.EROFS
 		}
 		return nil
 	})

@@ -177,7 +177,8 @@ func (s *Server) evacuate(ctx context.Context, req evacuation.Request) (notes []
 	notes, err = s.cfg.Evacuation.EvacuateAndStop(ctx, req, states)
 	if errors.Is(err, context.Canceled) {
 		return nil, canceledError{api.Errorf(api.Conflict, "The evacuation was canceled; containers may still be shutting down").
-			WithHint("they start again when they exit, if the member is in service; see incus cluster list, and repeat the evacuation to complete it")}
+			WithHint("they start again when they exit, if the member is in service; see incus cluster list, " +
+				"and repeat the evacuation to complete it")}
 	}
 	return notes, err
 }

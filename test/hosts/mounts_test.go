@@ -60,6 +60,9 @@ func TestRebuildHidesNoFilesOfTheImage(t *testing.T) {
 	h.incus("image", "import", next, "--alias", "next")
 	h.sh(`incus create tiny c --volume a:/srv/a --volume b:/srv/b:ro`, "")
 	h.failsWith("incus rebuild next c", hidesFiles+`"/srv/b"`)
+	h.incus("start", "c")
+	h.failsWith("incus rebuild --force next c", hidesFiles)
+	h.sh("incus list c -f csv -c s; incus stop --force c", "^RUNNING$")
 	h.sh(`echo own | incus storage volume file push - local b/file; incus rebuild -q next c; incus start c
 		incus file pull c/srv/a/file c/srv/b/file -`, "new\nown$")
 }

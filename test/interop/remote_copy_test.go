@@ -111,9 +111,9 @@ func TestIncusClientRefreshesTheVolumesOfACopyAndKeepsItsSafeguards(t *testing.T
 		config get standby user.note => new
 		config device get standby v source => standby-v
 		storage volume file pull p standby-v/first -
-		storage volume file create p v/second
+		storage volume file create p standby-v/own
 		copy c standby --refresh -d v,source=standby-v
-		storage volume file pull p standby-v/second -`)
+		storage volume file pull p standby-v/own -`)
 }
 
 // The client's move is a copy and a deletion, between which this test accesses the files.

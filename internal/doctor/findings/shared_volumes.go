@@ -20,7 +20,7 @@ func (d *diagnosis) sharedVolumes() {
 			members = []string{v.Volume.Location}
 		}
 		d.add(api.SeverityNotice, VolumeShared, members, fmt.Sprintf("The %s has several writers: %s", v.Volume, listRecords(v.Writers)),
-			"unless their programs are made for that, give each its own with `incus storage volume copy` and "+
-				"`incus config device set INSTANCE DEVICE source=VOLUME`, or set readonly=true on the device")
+			"unless their programs are made for that, give each its own with `incus storage volume copy POOL/VOLUME POOL/INSTANCE-VOLUME` "+
+				"and `incus config device set INSTANCE DEVICE source=INSTANCE-VOLUME`, or set readonly=true on the device")
 	}
 }

@@ -2,8 +2,6 @@ package storage
 
 import (
 	"context"
-	"errors"
-	"io/fs"
 	"os"
 	"slices"
 
@@ -20,9 +18,9 @@ func (m *Manager) CheckIntact(ctx context.Context, s Source) error {
 		if _, hasChecksums := d.(DeltaStreamer); hasChecksums || s.Volume.isBlock() {
 			return nil
 		}
-		index, err := m.openLatestIndex(s.Pool, s.Chain)
-		if err != nil || index == nil {
-			return err
+		index, ok := m.openLatestIndex(s.Pool, s.Chain)
+		if !ok {
+			return nil
 		}
 		defer index.Close()
 		dir, err := m.openContent(ctx, d, s.Pool, s.Volume)
@@ -37,17 +35,13 @@ func (m *Manager) CheckIntact(ctx context.Context, s Source) error {
 	})
 }
 
-// openLatestIndex returns nil if a chain has no index.
-func (m *Manager) openLatestIndex(p Pool, chain string) (*os.File, error) {
-	all, err := m.listIndexes(p, chain)
-	if err != nil {
-		return nil, err
-	}
+// openLatestIndex skips the indexes that it cannot open. They are a cache, and a round may be saving or deleting one.
+func (m *Manager) openLatestIndex(p Pool, chain string) (index *os.File, ok bool) {
+	all, _ := m.listIndexes(p, chain)
 	for _, c := range slices.Backward(all) {
-		index, err := os.Open(m.indexPath(p, chain, c))
-		if !errors.Is(err, fs.ErrNotExist) { // a round may be saving or deleting it
-			return index, err
+		if index, err := os.Open(m.indexPath(p, chain, c)); err == nil {
+			return index, true
 		}
 	}
-	return nil, nil
+	return nil, false
 }

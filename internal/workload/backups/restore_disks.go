@@ -106,6 +106,7 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 		return r.addNewVolume(ctx, view, from)
 	}
 	if successor, ok := r.findSuccessor(view.View, from, row); ok {
+		warn(ctx, "the volume %+q belongs to another instance now, so its backup goes into %+q", row.Name, successor.Name)
 		row = successor
 	}
 	if err := r.checkHere(view.View, row); err != nil && r.keepsSettings {
@@ -156,8 +157,8 @@ func (r *instanceRestore) findOwnVolume(view *state.View, from *indexVolume) (*s
 	})
 }
 
-// findSuccessor returns the volume that the existing instance writes to in place of row, which it has left to other instances. Its disks
-// keep that volume in a restore. There is none if they mount several volumes now, other directories, or another volume of the backup.
+// findSuccessor returns the existing instance's own copy of row, which it has left to other instances. Its disks keep that copy in a
+// restore. There is none if they mount a volume of another name now, other directories, or another volume of the backup.
 func (r *instanceRestore) findSuccessor(view *state.View, from *indexVolume, row *state.Entity) (successor *state.Entity, ok bool) {
 	if r.existing == nil || view.Mounts(r.existing, row) || len(view.OtherUsers(row, r.existing.ID)) == 0 {
 		return nil, false
@@ -170,7 +171,7 @@ func (r *instanceRestore) findSuccessor(view *state.View, from *indexVolume, row
 		_, formerDir := state.SplitVolume(then["source"])
 		_, dir := state.SplitVolume(now["source"])
 		volume, err := view.VolumeFor(r.existing, now)
-		if err != nil || dir != formerDir || successor != nil && successor.ID != volume.ID {
+		if err != nil || dir != formerDir || volume.Pool != row.Pool || volume.Name != api.VolumeOfCopy(r.existing.Name, row.Name) {
 			return nil, false
 		}
 		successor = volume

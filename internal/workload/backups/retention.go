@@ -114,12 +114,12 @@ func retentionOf(view *state.View, r *state.BackupRepository, b *Backup) restic.
 // it, so only the rule "last" applies once it is older than the longest rule reaches back. The latest backup always stays.
 func retentionOfDeleted(view *state.View, r *state.BackupRepository, b *Backup, now time.Time) restic.Keep {
 	keep, _ := schedule.ParseKeep(setting(r, schema.RepositoryDefaultKeep))
-	if keep == (schedule.Keep{}) {
-		return restic.Keep{}
-	}
 	if b.projectTag != view.ProjectBackupTag(b.Project) || view.IsRestricted(b.Project) { // a former project may have been restricted
 		minimum, _ := schedule.ParseKeep(setting(r, schema.RepositoryTenantKeep))
 		keep = keep.Union(minimum)
+	}
+	if keep == (schedule.Keep{}) {
+		return restic.Keep{}
 	}
 	days := max(keep.Hourly/24+1, keep.Daily, 7*keep.Weekly, 31*keep.Monthly, 366*keep.Yearly)
 	if b.CreatedAt.AddDate(0, 0, days).Before(now) {

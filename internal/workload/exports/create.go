@@ -74,7 +74,7 @@ func (c *Creation) run(ctx context.Context, progress func(string)) error {
 		c.OptimizedStorage = from.index.Optimized
 		write := func(w io.Writer) error {
 			quota.to = w
-			return c.export.write(ctx, from, &quota)
+			return c.export.write(ctx, from, &quota, c.export.readForStore)
 		}
 		if err := store.write(ctx, c.Stored, progress, write); err != nil {
 			return err

@@ -69,7 +69,7 @@ func (e *Export) Stream(ctx context.Context, connect func(context.Context) (to i
 	return e.withSource(ctx, nil, func(ctx context.Context, from *source) error {
 		to, disconnect := connect(ctx)
 		defer disconnect()
-		return e.write(ctx, from, to)
+		return e.write(ctx, from, to, e.readForClient)
 	})
 }
 
@@ -207,33 +207,49 @@ func (from *source) describeVolume(row *state.Entity) {
 	}
 }
 
+// A contentReader calls read with the content of a source at one moment.
+type contentReader func(ctx context.Context, from *source, read func(path string) error) error
+
 // write writes the archive. A plain one begins only when its files are captured, so that a full pool is an ordinary error.
-func (e *Export) write(ctx context.Context, from *source, to io.Writer) error {
+func (e *Export) write(ctx context.Context, from *source, to io.Writer, readContent contentReader) error {
 	if from.index.Optimized {
 		return e.writeArchive(ctx, from, to, func(w *format.Writer) error { return e.writeStreams(ctx, from, w) })
 	}
-	return e.readCurrent(ctx, from, func(current string) error {
+	return readContent(ctx, from, func(current string) error {
 		return e.writeArchive(ctx, from, to, func(w *format.Writer) error { return e.writeFiles(ctx, from, current, w) })
 	})
 }
 
-// readCurrent calls read with the content of a source at one moment. The client decides how long that takes, so an idle source is
-// captured too, and its containers can start meanwhile. It is read in place only if its pool has no room for the capture.
-func (e *Export) readCurrent(ctx context.Context, from *source, read func(path string) error) error {
+// readForStore reads an idle source in place, which leaves the pool's free space to the archive.
+func (e *Export) readForStore(ctx context.Context, from *source, read func(path string) error) error {
+	admit, isIdle := from.ExcludeWriters(ctx)
+	if !isIdle {
+		return e.readForClient(ctx, from, read)
+	}
+	defer admit()
+	return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+}
+
+// readForClient captures an idle source too, because the client decides how long the export takes, and the source's containers
+// must be able to start meanwhile. It reads such a source in place if the capture fails, as on a full or read-only disk.
+func (e *Export) readForClient(ctx context.Context, from *source, read func(path string) error) error {
 	captured, release, err := from.Capture(ctx)
 	if err == nil {
 		defer release()
 		return read(captured.Path)
 	}
-	if !errors.Is(err, api.DiskFull) {
+	if ctx.Err() != nil {
 		return err
 	}
 	admit, isIdle := from.ExcludeWriters(ctx)
-	if !isIdle {
+	if isIdle {
+		defer admit()
+		return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+	}
+	if errors.Is(err, api.DiskFull) {
 		return api.AsError(err).WithHint("free space in the pool, or stop the container: the export of idle files needs no copy")
 	}
-	defer admit()
-	return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+	return err
 }
 
 func (e *Export) writeArchive(ctx context.Context, from *source, to io.Writer, fill func(*format.Writer) error) error {

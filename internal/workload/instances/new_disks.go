@@ -17,7 +17,8 @@ import (
 )
 
 // A request that mounts an empty volume at a new path never hides the files there: they are copied into the volume, or the request is
-// refused. A volume with files is attached as it is, because those are what the user asks for. So is a disk that an instance has.
+// refused. A volume with files is attached as it is, because those are what the user asks for.
+// So is a disk that an instance has, except in a rebuild.
 
 // A diskChange is a change of an instance's expanded devices.
 type diskChange struct {

@@ -15,13 +15,13 @@ import (
 )
 
 // refreshedDisks returns the disks of the copy i whose volumes a refresh replaces: those that mount the volume that a new copy would
-// get. A disk is left out if the request shares it, removes it, or gives it a volume that is neither the source's nor the copy's.
+// get. A disk is left out if the request shares it, removes it, or gives it another volume than the source's.
 func refreshedDisks(source, i *state.Instance, post api.InstancesPost) []string {
 	return collect.Filter(slices.Sorted(maps.Keys(i.Devices)), func(name string) bool {
 		original, own, requested := source.Devices[name], i.Devices[name], post.Devices[name]
 		isCopy := state.IsVolumeDevice(original) && state.IsVolumeDevice(own) &&
 			volumeName(own) == api.VolumeOfCopy(i.Name, volumeName(original))
-		stays := post.Devices == nil || namesSameVolume(requested, original) || namesSameVolume(requested, own)
+		stays := post.Devices == nil || namesSameVolume(requested, original)
 		return isCopy && stays && !slices.Contains(post.Source.SharedDisks, name)
 	})
 }

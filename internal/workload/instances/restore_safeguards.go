@@ -19,11 +19,11 @@ func keepSafeguards(view *state.View, i, then *state.Instance) {
 	then.Ephemeral = then.Ephemeral && i.Ephemeral // otherwise the next stop would delete a container that was made permanent
 	config, devices := view.Expand(i)
 	maps.DeleteFunc(then.Config, func(key, _ string) bool {
-		return api.IsSafeguardKey(key) && (config[key] != "" || !strings.HasPrefix(key, "security."))
+		return isSafeguardKey(key) && (config[key] != "" || !strings.HasPrefix(key, "security."))
 	})
 	inherited, restored := view.Expand(then)
 	for key, value := range config {
-		if api.IsSafeguardKey(key) && (i.Config[key] != "" || inherited[key] != value) {
+		if isSafeguardKey(key) && (i.Config[key] != "" || inherited[key] != value) {
 			then.Config[key] = value
 		}
 	}
@@ -71,9 +71,23 @@ func withNICSafeguards(nic, current map[string]string) map[string]string {
 		maps.DeleteFunc(nic, func(key, _ string) bool { return strings.HasPrefix(key, state.ACLsKey) })
 	}
 	for key, value := range current {
-		if api.IsSafeguardOption(key) && value != "" {
+		if isSafeguardOption(key) && value != "" {
 			nic[key] = value
 		}
 	}
 	return nic
+}
+
+// isSafeguardKey reports whether a key of an instance protects it, or says how it is snapshotted, backed up or replicated. Restores
+// and refreshes keep these keys. api.BackupsBefore is none of them, because it names a program in the instance's files.
+func isSafeguardKey(key string) bool {
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(key, prefix) }
+	return key != api.BackupsBefore &&
+		slices.ContainsFunc([]string{"security.protection.", "snapshots.", "backups.", "replication."}, hasPrefix)
+}
+
+// isSafeguardOption is isSafeguardKey for the options of a NIC: its ACLs with their defaults, its address filters and its isolation.
+func isSafeguardOption(key string) bool {
+	filters := []string{"security.mac_filtering", "security.ipv4_filtering", "security.ipv6_filtering", "security.port_isolation"}
+	return strings.HasPrefix(key, "security.acls") || slices.Contains(filters, key)
 }

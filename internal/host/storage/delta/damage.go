@@ -26,6 +26,9 @@ func FindDamage(ctx context.Context, dir string, index io.Reader, limit int) (da
 		return err
 	}
 	err = d.tree(dir)
+	if d.base.err != nil { // a damaged index proves nothing
+		return nil, nil
+	}
 	return damaged, err
 }
 

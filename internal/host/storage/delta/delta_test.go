@@ -208,4 +208,7 @@ func TestOnlyADifferenceWithoutAChangeIsDamage(t *testing.T) {
 			t.Errorf("FindDamage with the limit %d = %q, %v; want %q", limit, got, err, want)
 		}
 	}
+	if got, err := FindDamage(t.Context(), dir, bytes.NewReader(index[:len(index)-4]), 10); err != nil || got != nil {
+		t.Errorf("FindDamage with a truncated index = %q, %v", got, err)
+	}
 }

@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -79,10 +80,15 @@ func runRebuild(ctx context.Context, a *cli.App, imageRef, arg string, force boo
 		op, err := c.RebuildInstance(ctx, name, source)
 		return a.Await(ctx, c, op, err)
 	})
-	if err != nil || !running {
+	if !running {
 		return err
 	}
-	return instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start", Timeout: new(-1)})
+	// A rebuild that has failed leaves the former root disk.
+	startErr := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start", Timeout: new(-1)})
+	if err != nil && startErr != nil {
+		a.Warnf("the instance is left stopped: %v", startErr)
+	}
+	return cmp.Or(err, startErr)
 }
 
 // stopAndKeep kills an instance. An ephemeral one is made persistent meanwhile, so that the stop does not delete it.
