@@ -58,13 +58,13 @@ func TestRebuildHidesNoFilesOfTheImage(t *testing.T) {
 	h.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
 	next := servers.Image(t, "for dir in a b; do mkdir -p rootfs/srv/$dir; echo new >rootfs/srv/$dir/file; done")
 	h.incus("image", "import", next, "--alias", "next")
-	h.sh(`incus create tiny c --volume a:/srv/a --volume b:/srv/b:ro`, "")
-	h.failsWith("incus rebuild next c", hidesFiles+`"/srv/b"`)
-	h.incus("start", "c")
-	h.failsWith("incus rebuild --force next c", hidesFiles)
-	h.sh("incus list c -f csv -c s; incus stop --force c", "^RUNNING$")
-	h.sh(`echo own | incus storage volume file push - local b/file; incus rebuild -q next c; incus start c
-		incus file pull c/srv/a/file c/srv/b/file -`, "new\nown$")
+	h.sh(`incus launch tiny c --volume a:/srv/a --volume b:/srv/b:ro; incus exec c -- busybox chown 70:70 /srv/a`, "")
+	h.sh("incus rebuild --force next c 2>&1", `"b" hides the image's files in "/srv/b"`)
+	h.sh("incus file pull c/srv/a/file -; incus exec c -- busybox stat -c %u /srv/a", "^new\n70$")
+
+	t.Log("a rebuild that fails leaves the container running")
+	h.failsWith("incus rebuild --force missing c", "Image")
+	h.sh("incus list c -f csv -c s", "^RUNNING$")
 }
 
 func TestFilesBeneathADiskOfAStoppedContainerAreRefused(t *testing.T) {

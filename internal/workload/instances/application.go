@@ -8,6 +8,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"strconv"
 	"time"
 
@@ -205,6 +206,11 @@ func acceptsCopy(device map[string]string, volume *state.Entity) bool {
 	return mountPoint(device) != "" && !readOnly && !unmapped
 }
 
+func isOwnedByRoot(path string) bool {
+	var s syscall.Stat_t
+	return syscall.Stat(path, &s) == nil && s.Uid == 0 && s.Gid == 0
+}
+
 // seedVolume copies a directory of a stopped container's root disk into a volume, unless that has files or is in use.
 func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, dir string) error {
 	unlock, err := h.cfg.VolumeLocks.Lock(ctx, row.ID, lock.Request{Mode: lock.Shared, Purpose: "attach"})
@@ -237,6 +243,9 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 		return err
 	}
 	hasOwner := row.Config["initial.uid"]+row.Config["initial.gid"]+row.Config["initial.mode"] != ""
+	if !i.IsApplication() && !isOwnedByRoot(volume) { // a service in the container has been given the directory
+		hasOwner = true
+	}
 	if err := h.cfg.Failpoint.At(PointSeeding); err != nil {
 		return err
 	}

@@ -12,13 +12,14 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/application"
+	"incusd/internal/config/support"
 	"incusd/internal/host/archive"
 	"incusd/internal/state"
 )
 
 // A request that mounts an empty volume at a new path never hides the files there: they are copied into the volume, or the request is
 // refused. A volume with files is attached as it is, because those are what the user asks for.
-// So is a disk that an instance has, except in a rebuild.
+// So is a disk that an instance has. In a rebuild, its empty volume gets the new image's files if it can.
 
 // A diskChange is a change of an instance's expanded devices.
 type diskChange struct {
@@ -26,6 +27,8 @@ type diskChange struct {
 	view     *state.View
 	instance *state.Instance
 	had, has map[string]map[string]string
+	// isRebuild says that the files are new, and not the disks, so that there is no disk to refuse.
+	isRebuild bool
 }
 
 // A cover is a new disk whose source is an empty directory of a volume, and whose mount point has entries.
@@ -140,7 +143,12 @@ func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
 		return err
 	}
 	for _, v := range covers {
-		if v.hidesFiles && (isRunning || v.obstacle != "") {
+		switch {
+		case !v.hidesFiles || !isRunning && v.obstacle == "":
+		case c.isRebuild:
+			const format = "the empty volume %+q hides the image's files in %+q, because %s"
+			support.Warn(ctx, []string{fmt.Sprintf(format, v.source.volume.Name, v.point, v.obstacle)})
+		default:
 			return c.errHides(v)
 		}
 	}
@@ -157,12 +165,19 @@ func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
 	return nil
 }
 
-// prepareInitialDisks prepares the disks of a new or rebuilt instance, once its root volume exists. had are the expanded devices that
+// prepareInitialDisks prepares the disks of a new instance, once its root volume exists. had are the expanded devices that
 // belong to those files, as in the source of a copy; nil for an image.
 func (h *host) prepareInitialDisks(ctx context.Context, i *state.Instance, had map[string]map[string]string) error {
 	view := h.cfg.Store.Local().View
 	_, devices := view.Expand(i)
 	return diskChange{host: h, view: view, instance: i, had: had, has: devices}.carryOver(ctx, false)
+}
+
+// prepareRebuiltDisks prepares the disks of an instance whose root volume has a new image.
+func (h *host) prepareRebuiltDisks(ctx context.Context, i *state.Instance) error {
+	view := h.cfg.Store.Local().View
+	_, devices := view.Expand(i)
+	return diskChange{host: h, view: view, instance: i, has: devices, isRebuild: true}.carryOver(ctx, false)
 }
 
 // prepareNewDisks prepares the disks that an update adds. It closes the file sessions of a stopped container, which would keep

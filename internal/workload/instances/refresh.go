@@ -56,11 +56,14 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPo
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
-			_, i, err := r.loadLinearizably(ctx)
+			view, i, err := r.loadLinearizably(ctx)
 			if err != nil {
 				return err
 			}
 			disks := refreshedDisks(source, i, post)
+			if err := checkOtherDisks(ctx, view, source, i, post, disks); err != nil {
+				return err
+			}
 			volumes, err := r.openRefreshedVolumes(ctx, source.ID, disks)
 			if err != nil {
 				return err

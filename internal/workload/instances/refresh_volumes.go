@@ -3,14 +3,17 @@ package instances
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/transferconn"
 )
 
@@ -24,6 +27,31 @@ func refreshedDisks(source, i *state.Instance, post api.InstancesPost) []string 
 		stays := post.Devices == nil || namesSameVolume(requested, original)
 		return isCopy && stays && !slices.Contains(post.Source.SharedDisks, name)
 	})
+}
+
+// checkOtherDisks examines the writable volumes of a source that a refresh does not transfer. It warns about one that the request has
+// replaced by another, and refuses one for which the copy i has no volume. refreshed is the result of refreshedDisks.
+func checkOtherDisks(ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost, refreshed []string) error {
+	for _, name := range slices.Sorted(maps.Keys(source.Devices)) {
+		original, requested := source.Devices[name], post.Devices[name]
+		if !state.IsWritableVolumeDevice(original) || !state.IsWritableVolumeDevice(requested) || slices.Contains(refreshed, name) {
+			continue
+		}
+		if !namesSameVolume(requested, original) {
+			support.Warn(ctx, []string{fmt.Sprintf("the volume %+q is not refreshed, and keeps its content", volumeName(requested))})
+			continue
+		}
+		volume, err := view.VolumeFor(i, requested)
+		isAttached := namesSameVolume(i.Devices[name], original) || err == nil && view.Writes(i, volume)
+		if isAttached || slices.Contains(post.Source.SharedDisks, name) || err != nil && spec.IsOptional(requested) {
+			continue
+		}
+		return api.Errorf(api.Conflict, "The copy has no volume %q as its disk %.80q, to refresh from the volume %q",
+			api.VolumeOfCopy(i.Name, volumeName(original)), name, volumeName(original)).
+			WithHint("create that volume, or rename the copy's, attach it as that disk, and repeat the refresh. "+
+				"Or omit the disk with -d %s,type=none, or share the volume with --share-volumes", name)
+	}
+	return nil
 }
 
 // refreshedVolumes are the locked custom volumes of a copy that its refresh replaces, with their sources at the same positions.
