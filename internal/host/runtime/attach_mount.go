@@ -47,6 +47,9 @@ func (m Mount) attach(ctx context.Context, c *live) error {
 	if err := c.save(); err != nil {
 		return err
 	}
+	if err := m.checkSetuid(c.Spec); err != nil {
+		return err
+	}
 	tree, isDir, err := m.ready(ctx, c)
 	if m.canSkip(err) {
 		return nil

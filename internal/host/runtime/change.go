@@ -66,11 +66,14 @@ func (s step) inverse() step {
 // essence returns a part without the settings whose change does not replace it.
 func essence(p part) part {
 	m, ok := p.(Mount)
-	if !ok || m.Memory == nil {
+	if !ok {
 		return p
 	}
-	m.Memory = new(*m.Memory)
-	m.Memory.Public = false
+	m.NoSetuid = false // it follows from the other fields, and an earlier release has not recorded it
+	if m.Memory != nil {
+		m.Memory = new(*m.Memory)
+		m.Memory.Public = false
+	}
 	return m
 }
 

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/runtime"
@@ -48,6 +50,8 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 			m.Memory.Public = i.IsApplication() && device["initial.mode"] == "" // as in Docker
 		}
 		m.Within = view.DiskBaseDir(i.Project, m.Source)
+		m.NoSetuid = m.Mapped && m.Memory == nil && !m.ReadOnly && m.Flags&unix.MOUNT_ATTR_NOSUID != 0
+		spec.Syscalls.NoSetuid = spec.Syscalls.NoSetuid || m.NoSetuid
 		spec.Mounts = append(spec.Mounts, m)
 		return CheckSource(view, i, name, device)
 	}
