@@ -25,10 +25,10 @@ func accessTo(certificates []*state.Certificate, project string) []api.AccessEnt
 
 // instanceAccessGet lists the clients that may use an instance: GET /1.0/instances/NAME/access.
 func (s *Server) instanceAccessGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	return ok(view, accessTo(view.Certificates(), i.Project)), nil
+	return ok(view, accessTo(c.caller.knownClients(view.Certificates()), i.Project)), nil
 }
 
 // projectAccessGet lists the clients that may use a project: GET /1.0/projects/NAME/access.
 func (s *Server) projectAccessGet(c *call, view *raftstore.View, p *api.Project) (reply, error) {
-	return ok(view, accessTo(view.Certificates(), p.Name)), nil
+	return ok(view, accessTo(c.caller.knownClients(view.Certificates()), p.Name)), nil
 }

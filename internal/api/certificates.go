@@ -18,16 +18,16 @@ import (
 func certificateURL(c api.Certificate) string { return resource("certificates", c.Fingerprint) }
 
 // certificates returns the trusted certificates whose fingerprints begin with prefix. They are those of clients, from
-// the trust store, and those of members, from the member rows.
-func certificates(view *raftstore.View, prefix string) []api.Certificate {
+// the trust store, and those of members, from the member rows. A restricted client gets only its own.
+func (c *caller) certificates(view *raftstore.View, prefix string) []api.Certificate {
 	var all []api.Certificate
-	for _, c := range view.CertificatesFrom(prefix) {
+	for _, cert := range c.knownClients(view.CertificatesFrom(prefix)) {
 		all = append(all, api.Certificate{
-			Name: c.Name, Type: c.Type, Restricted: c.Restricted, Projects: append([]string{}, c.Projects...),
-			Certificate: c.PEM, Description: c.Description, Fingerprint: c.Fingerprint,
+			Name: cert.Name, Type: cert.Type, Restricted: cert.Restricted, Projects: append([]string{}, cert.Projects...),
+			Certificate: cert.PEM, Description: cert.Description, Fingerprint: cert.Fingerprint,
 		})
 	}
-	if view.Cluster().Enabled {
+	if view.Cluster().Enabled && c.kind != RestrictedClient {
 		for _, m := range view.Members() {
 			if strings.HasPrefix(m.Fingerprint, prefix) {
 				all = append(all, api.Certificate{
@@ -42,7 +42,7 @@ func certificates(view *raftstore.View, prefix string) []api.Certificate {
 
 // certificatesGet lists the trust store: GET /1.0/certificates.
 func (s *Server) certificatesGet(c *call, view *raftstore.View) (reply, error) {
-	return listedItems(c, view, certificates(view, ""), certificateURL)
+	return listedItems(c, view, c.caller.certificates(view, ""), certificateURL)
 }
 
 // findCertificate returns the trusted certificate that the path names, by its fingerprint or by the beginning of it.
@@ -52,7 +52,7 @@ func findCertificate(c *call, view *raftstore.View) (api.Certificate, error) {
 	if prefix == "" {
 		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found")
 	}
-	switch found := certificates(view, prefix); len(found) {
+	switch found := c.caller.certificates(view, prefix); len(found) {
 	case 0:
 		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found")
 	case 1:

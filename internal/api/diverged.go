@@ -44,8 +44,11 @@ func (s *Server) divergedCopyGet(c *call, view *raftstore.View, d *state.Diverge
 
 // divergedCopyPost turns a diverged copy into a stopped instance: POST /1.0/diverged-copies/ID.
 func (s *Server) divergedCopyPost(c *call, post api.DivergedCopyPost) (reply, error) {
-	_, d, err := s.findDiverged(c)
+	view, d, err := s.findDiverged(c)
 	if err = cmp.Or(err, api.ValidateInstanceName(post.Name)); err != nil {
+		return reply{}, err
+	}
+	if err := c.tenant(view.View).PermitUse(d.Former); err != nil {
 		return reply{}, err
 	}
 	by := c.caller.requestor()

@@ -59,7 +59,12 @@ func instanceFiles(handle fileHandler) handler {
 
 // volumeFiles runs a handler on the member that holds the custom volume.
 func volumeFiles(handle fileHandler) handler {
-	return confirmed(streamToHome(func(s *Server, c *call, _ *raftstore.View, row *state.Entity) (reply, error) {
+	return confirmed(streamToHome(func(s *Server, c *call, view *raftstore.View, row *state.Entity) (reply, error) {
+		if onlyReads := (c.Method == http.MethodGet || c.Method == http.MethodHead) && path.Base(c.URL.Path) == "files"; !onlyReads {
+			if err := c.tenant(view.View).PermitVolume(row.ID); err != nil {
+				return reply{}, err
+			}
+		}
 		return handle(s, c, fileTree{
 			name:      row.Name,
 			open:      func(ctx context.Context) (io.ReadWriteCloser, error) { return s.cfg.Volumes.Files(ctx, row.ID) },

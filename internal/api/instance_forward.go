@@ -9,7 +9,7 @@ import (
 	"incusd/internal/state"
 )
 
-// findInstance returns the instance that the path names.
+// findInstance returns the instance that the path names, unless the caller may not use it as the route does.
 func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error) {
 	if strings.Contains(c.name("name"), "/") {
 		return nil, nil, api.Errorf(api.BadRequest, "Invalid instance name")
@@ -20,7 +20,10 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 	}
 	view = s.cfg.Instances.Status.WithLocalRecords(view)
 	if i, ok := view.InstanceNamed(project, c.name("name")); ok {
-		return view, i, nil
+		if c.usesInstance {
+			err = c.tenant(view.View).PermitUse(i)
+		}
+		return view, i, err
 	}
 	if pending, ok := view.PendingDeletion(project, c.name("name")); ok && pending.Failure != "" {
 		return nil, nil, api.Errorf(api.NotFound, "Instance not found: the deletion of %q is pending: %s", pending.Name, pending.Failure).

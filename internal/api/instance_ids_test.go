@@ -15,7 +15,7 @@ func (b *fixture) idKeys(name string) string {
 	}
 	keys := map[string]string{}
 	for key, value := range get[api.Instance](b, "/1.0/instances/"+name).Config {
-		if strings.Contains(key, "idmap") {
+		if strings.HasPrefix(key, "volatile.") && strings.Contains(key, "idmap") {
 			keys[key] = value
 		}
 	}

@@ -26,18 +26,34 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 	if err != nil {
 		return reply{}, err
 	}
+	moved := instances.MovedInstance(view.View, i, req)
+	if err := permitMove(c.tenant(view.View), i, *moved, req.Member); err != nil {
+		return reply{}, err
+	}
 	if post.Live && s.runs(c.Context(), i) && instances.CheckMove(view.View, i, req) == nil {
 		return reply{}, api.Errorf(api.BadRequest, "Unable to perform live container migration. To migrate the container, stop the container before migration").
 			WithHint("or add --stateless --refresh to copy it while it runs, and restart it on the target")
 	}
 	warnAboutInstance(c, view, cmp.Or(post.Project, i.Project), instances.Show(view.View, i, nil).InstancePut,
-		instances.Show(view.View, instances.MovedInstance(view.View, i, req), nil).InstancePut)
+		instances.Show(view.View, moved, nil).InstancePut)
 	task, err := s.cfg.Instances.PrepareMove(view.View, i, req, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}
 	c.caller.record.HasSteps()
 	return s.runTransfer(c, "Migrating instance", task, i)
+}
+
+// permitMove refuses the settings that a tenant's move gives an instance, also with the volumes of the member that it moves to.
+func permitMove(tenant *state.Tenant, old *state.Instance, moved state.Instance, member string) error {
+	if moved.Project != old.Project { // the exceptions of the former project end
+		old = nil
+	}
+	if err := tenant.PermitSettings(old, &moved); err != nil {
+		return err
+	}
+	moved.MemberID = cmp.Or(member, moved.MemberID)
+	return tenant.PermitUse(&moved)
 }
 
 // runs reports whether an instance of this member should run, and has not been stopped by an evacuation or a failure.

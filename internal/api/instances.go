@@ -240,6 +240,9 @@ var stateActions = map[string]string{
 
 // instanceStatePut starts, stops, restarts, freezes or unfreezes an instance: PUT /1.0/instances/NAME/state.
 func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instance, put api.InstanceStatePut) (reply, error) {
+	if err := permitAction(view.View, i, put, c.caller.requestor()); err != nil {
+		return reply{}, err
+	}
 	task, err := s.cfg.Instances.PrepareSetState(view.View, i, put, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
@@ -257,6 +260,9 @@ func (s *Server) instanceSignalPost(c *call, _ *raftstore.View, i *state.Instanc
 
 // setState changes the state of an instance of this member, and waits for the result.
 func (s *Server) setState(ctx context.Context, view *raftstore.View, i *state.Instance, put api.InstanceStatePut, by *api.EventRequestor) error {
+	if err := permitAction(view.View, i, put, by); err != nil {
+		return err
+	}
 	task, err := s.cfg.Instances.PrepareSetState(view.View, i, put, by)
 	if err != nil {
 		return err

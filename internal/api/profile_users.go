@@ -69,7 +69,11 @@ func (s *Server) applyProfile(c *call, project, profile string) error {
 	var text strings.Builder
 	text.WriteString("The following instances failed to update (profile change still saved):")
 	for _, i := range view.Instances("") {
-		if why := failed[i.ID]; why != "" {
+		switch why := failed[i.ID]; {
+		case why == "":
+		case c.caller.mayUse(i.Project) != nil:
+			text.WriteString("\n - An instance of another project")
+		default:
 			fmt.Fprintf(&text, "\n - Project: %s, Instance: %s: %s", i.Project, i.Name, why)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
@@ -171,6 +172,13 @@ func within[T any](c *caller, items []T, project func(T) string) []T {
 	return slices.DeleteFunc(items, func(item T) bool { return c.mayUse(project(item)) != nil })
 }
 
+// knownClients removes the certificates of other clients from a list, if the caller is a restricted client.
+func (c *caller) knownClients(all []*state.Certificate) []*state.Certificate {
+	return collect.Filter(all, func(cert *state.Certificate) bool {
+		return c.kind != RestrictedClient || cert.Fingerprint == c.username
+	})
+}
+
 // hideNetwork removes the configuration from a network that the caller may see but not change, and reports whether it
 // did. From used_by it removes what the caller may not see.
 func (c *caller) hideNetwork(n *api.Network) bool {
@@ -241,22 +249,60 @@ func (c *caller) maskHostPaths(err error) error {
 	return maskedError{err, shown.WithHint("host paths are hidden; an administrator can find them in the daemon log")}
 }
 
-// maskOperation is maskHostPaths for the failure of an operation.
+// isForeign reports whether a URL names a project that the caller may not use. Every project shares objects with the default one.
+func (c *caller) isForeign(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil {
+		return false
+	}
+	project := u.Query().Get("project")
+	return project != "" && project != defaultName && c.mayUse(project) != nil
+}
+
+// maskOperation is maskHostPaths for the failure of an operation. It also removes the resources in other projects, such as the source
+// of an administrator's copy.
 func (c *caller) maskOperation(op api.Operation) api.Operation {
 	if reason, _ := op.Metadata["reason"].(string); op.Err != "" {
 		op.Err = refusalOf(c.maskHostPaths(api.Errorf(api.Reason(reason), "%s", op.Err))).Message
 	}
+	if c.kind == RestrictedClient && op.Resources != nil {
+		op.Resources = collect.MapValues(op.Resources, func(urls []string) []string {
+			return slices.DeleteFunc(slices.Clone(urls), c.isForeign)
+		})
+	}
 	return op
 }
 
-// maskEvent is maskOperation for an event about an operation.
-func (c *caller) maskEvent(e api.Event) api.Event {
-	var op api.Operation
-	if c.kind != RestrictedClient || e.Type != api.EventOperation || json.Unmarshal(e.Metadata, &op) != nil || op.Err == "" {
-		return e
+// maskLifecycle removes another client, and the other project of a move, from a lifecycle event for a restricted client.
+func (c *caller) maskLifecycle(info api.EventLifecycleInfo) api.EventLifecycleInfo {
+	if info.Requestor != nil && info.Requestor.Username != c.username {
+		info.Requestor = nil
 	}
-	if data, err := json.Marshal(c.maskOperation(op)); err == nil {
-		e.Metadata = data
+	maps.DeleteFunc(info.Context, func(key string, value any) bool {
+		text, isText := value.(string)
+		return isText && (strings.HasSuffix(key, "project") && c.mayUse(text) != nil || c.isForeign(text))
+	})
+	return info
+}
+
+// maskEvent removes from an event what a restricted client may not see.
+func (c *caller) maskEvent(e api.Event) api.Event {
+	switch {
+	case c.kind != RestrictedClient:
+	case e.Type == api.EventOperation:
+		e.Metadata = masked(e.Metadata, c.maskOperation)
+	case e.Type == api.EventLifecycle:
+		e.Metadata = masked(e.Metadata, c.maskLifecycle)
 	}
 	return e
+}
+
+// masked applies mask to an encoded value. It returns nil if that cannot be decoded.
+func masked[T any](data json.RawMessage, mask func(T) T) json.RawMessage {
+	var value T
+	if json.Unmarshal(data, &value) != nil {
+		return nil
+	}
+	data, _ = json.Marshal(mask(value)) // what was decoded can be encoded
+	return data
 }

@@ -32,6 +32,8 @@ type call struct {
 	query  url.Values
 	// across is true for a list that can be about all projects of a restricted client; see acrossProjects.
 	across bool
+	// usesInstance is the result of Route.usesInstance.
+	usesInstance bool
 	// wasBehind is set when the call gets the state of a member that is behind. mustCatchUp forbids that. The copies of a
 	// call share wasBehind.
 	wasBehind   *atomic.Bool
@@ -41,7 +43,7 @@ type call struct {
 func newCall(route *Route, r *http.Request, who caller) *call {
 	return &call{
 		Request: r, lifetime: r.Context(), caller: who, vars: mux.Vars(r), query: r.URL.Query(), wasBehind: new(atomic.Bool),
-		across: route.Method == http.MethodGet && acrossProjects[route.Path],
+		across: route.Method == http.MethodGet && acrossProjects[route.Path], usesInstance: route.usesInstance(),
 	}
 }
 

@@ -41,8 +41,8 @@ func TestTenantLearnsNothingOfOthersByAnyRoute(t *testing.T) {
 	calls["POST /1.0/images"] = useOf{body: `{"source":{"type":"instance","name":"secret"}}`}
 	for _, route := range Routes() {
 		name := route.Method + " " + route.Path
-		if route.Who&RestrictedClient == 0 || name == "GET /1.0/events" || strings.HasPrefix(route.Path, "/1.0/certificates") {
-			continue // of certificates it sees all names
+		if route.Who&RestrictedClient == 0 || name == "GET /1.0/events" {
+			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			b := newFixture(t)

@@ -132,7 +132,7 @@ func (s *Server) volumeRestore(c *call, view *raftstore.View, row *state.Entity)
 	if err != nil {
 		return reply{}, api.Errorf(api.NotFound, "Snapshot not found").WithHint("%s", api.AsError(err).Hint)
 	}
-	if err := s.cfg.Volumes.CheckIdle(view.View, row, "restore"); err != nil {
+	if err := cmp.Or(c.tenant(view.View).PermitVolume(row.ID), s.cfg.Volumes.CheckIdle(view.View, row, "restore")); err != nil {
 		return reply{}, err
 	}
 	if body.Config == nil {

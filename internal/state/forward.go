@@ -189,11 +189,17 @@ func (tx *transaction) emitForward(f *Forward, network *Entity, action string) {
 	tx.add(Event{Action: "network-forward-" + action, Source: f.URL(network), Project: network.Project})
 }
 
-// AuthorizeForward is the policy of the commands that change a forward, for a check before anything is inspected.
+// AuthorizeForward is the policy of the commands that change a forward, for a check before anything is inspected. It also limits
+// the listen addresses of a tenant in a project that is not restricted.
 func (v *View) AuthorizeForward(key ForwardKey, by *api.EventRequestor) error {
 	tx := v.read()
 	tx.cmd.Requestor = by
-	return rewordError(authorizeForward(func(key *ForwardKey) ForwardKey { return *key })(tx, tx.principal(), &key))
+	err := authorizeForward(func(key *ForwardKey) ForwardKey { return *key })(tx, tx.principal(), &key)
+	if tenant := v.Tenant(by); err == nil && tenant != nil {
+		network, _ := v.Entity(key.NetworkID) // exists, since it has a project
+		err = tenant.rules(network.Project).permitListen(network, key.Listen)
+	}
+	return rewordError(err)
 }
 
 // authorizeForward returns the policy for changing a forward. A forward captures traffic on the hosts, so in a restricted
@@ -206,20 +212,27 @@ func authorizeForward[B any](keyOf func(*B) ForwardKey) policy[B] {
 		}
 		key := keyOf(body)
 		network, _ := entityTable.get(tx.Txn, primary, key.NetworkID) // exists, since it has a project
-		project, ok := projectOf(tx.Txn, network.Project)
-		listen, _ := parseForwardAddress(key.Listen)
-		grants := func(entry string) bool {
-			name, subnet, _ := strings.Cut(entry, ":")
-			prefix, err := netip.ParsePrefix(subnet)
-			return err == nil && name == network.Name && prefix.Contains(listen)
+		if project, ok := projectOf(tx.Txn, network.Project); ok && project.restricted() {
+			return project.permitListen(network, key.Listen)
 		}
-		const setting = "restricted.networks.subnets"
-		if !ok || !project.restricted() || slices.ContainsFunc(api.ParseList(project.Config[setting]), grants) {
-			return nil
-		}
-		return api.Errorf(api.NotAuthorized, "Project isn't allowed to use the listen address %.80q", key.Listen).
-			WithHint("ask an administrator to add %s:SUBNET to the project's %s", network.Name, setting)
+		return nil
 	}
+}
+
+// permitListen rejects a listen address that an administrator has not granted to the project.
+func (p *Project) permitListen(network *Entity, address string) error {
+	listen, _ := parseForwardAddress(address)
+	grants := func(entry string) bool {
+		name, subnet, _ := strings.Cut(entry, ":")
+		prefix, err := netip.ParsePrefix(subnet)
+		return err == nil && name == network.Name && prefix.Contains(listen)
+	}
+	const setting = "restricted.networks.subnets"
+	if slices.ContainsFunc(api.ParseList(p.Config[setting]), grants) {
+		return nil
+	}
+	return api.Errorf(api.NotAuthorized, "Project isn't allowed to use the listen address %.80q", address).
+		WithHint("ask an administrator to add %s:SUBNET to the project's %s", network.Name, setting)
 }
 
 func (tx *readTx) forwardsOfNetwork(id string) []*Forward {

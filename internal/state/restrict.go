@@ -376,10 +376,10 @@ func (v *View) PermitShift(project string, device map[string]string) error {
 	return nil
 }
 
-// AllowsLowLevel reports whether a project's containers may have low-level keys.
-func (v *View) AllowsLowLevel(project string) bool {
+// AllowsLowLevel reports whether a project's containers may get low-level keys from a requestor, which may be nil.
+func (v *View) AllowsLowLevel(project string, by *api.EventRequestor) bool {
 	p, ok := v.Project(project)
-	return !ok || !p.restricted() || p.Config["restricted.containers.lowlevel"] == allow
+	return !ok || !p.restricted() && !v.IsLimited(by) || p.Config["restricted.containers.lowlevel"] == allow
 }
 
 // allowsPath reports whether disks may mount a host path: it must be an allowed path, or below one. The member that
@@ -407,7 +407,7 @@ func (p *Project) allowedAncestor(source string) string {
 // container may have put there. It is empty if the project may mount every path.
 func (v *View) DiskBaseDir(project, source string) string {
 	p, ok := v.Project(project)
-	if !ok || !p.restricted() {
+	if !ok || !p.restricted() && (p.Config[restrictedDisk] != allow || !slices.Contains(v.tenantProjects(), p)) {
 		return ""
 	}
 	return p.allowedAncestor(source)

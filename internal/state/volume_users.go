@@ -27,6 +27,9 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 	txn, inUse := tx.Txn, api.Errorf(api.InUse, "The storage volume is currently in use")
 	profiles, instances := referrersOf(txn, e)
 	if users := usersOf(txn, next); len(users) > 0 {
+		if !tx.mayDisclose("") { // the user may be in another project
+			users[0] = "a disk"
+		}
 		return inUse.WithHint("choose another name than %q, which %s names already", next.Name, users[0])
 	}
 	for _, p := range profiles {
@@ -38,6 +41,9 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 		}
 		for _, i := range instancesByProfile(txn, p) {
 			if ownerOf(txn, i.Project, ProjectFeatureVolumes) != e.Project {
+				if !tx.mayDisclose(i.Project) {
+					return inUse.WithHint("another project has the profile %q, too: remove the disk from it first", p.Name)
+				}
 				return inUse.WithHint("the project %q has a volume %q, too, and the profile %q means both: remove the disk from it first",
 					i.Project, e.Name, p.Name)
 			}

@@ -119,7 +119,7 @@ func (b *browser) addsAndRevokesUsers(s *servers.Server) (link string) {
 	if _, err := s.Try(b.t.Context(), "list", "prod:"); err == nil {
 		b.t.Error("a revoked client still has access")
 	}
-	b.act("Add a user", "(?s)can become root.*--projects=default", "name=mistake", "project_default")
+	b.act("Add a user", "--projects=default", "name=mistake", "project_default")
 	b.act("Revoke the token of mistake", "revoke-token mistake")
 	b.sees("main", "There are no unused tokens")
 

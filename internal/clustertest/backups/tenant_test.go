@@ -134,3 +134,24 @@ func TestTenantSeesTheFailuresThatItsOwnFilesCause(t *testing.T) {
 		fixture.RequireMentions(t, err, "don't fit")
 	})
 }
+
+func TestTenantRestoresNoPrivilegedContainerInAnOrdinaryProject(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		red := c.addTenant("red", api.ConfigMap{})
+		c.set("/1.0/projects/red", api.ConfigMap{"restricted": "false"})
+		c.must(c.first.Run(c.Context(), "PUT", "/1.0/instances/web/state?project=red", api.InstanceStatePut{Action: "stop", Force: true}))
+		c.set("/1.0/instances/web?project=red", api.ConfigMap{"security.privileged": "true"})
+		c.must(c.tryBackUp(red, "web"))
+		own, err := red.OffsiteBackups(c.Context(), "offsite", false)
+		c.must(err)
+		restore := func(post api.OffsiteRestorePost) error {
+			return c.await(red)(red.RestoreOffsiteBackup(c.Context(), "offsite", own[0].ID, post))
+		}
+		requireReason(t, restore(api.OffsiteRestorePost{Name: "second", Copy: true}), api.ProjectRestricted)
+		requireReason(t, restore(api.OffsiteRestorePost{Replace: true, DiskOnly: true}), api.ProjectRestricted)
+		c.set("/1.0/instances/web?project=red", api.ConfigMap{"security.privileged": "false"})
+		requireReason(t, restore(api.OffsiteRestorePost{Replace: true}), api.ProjectRestricted)
+		c.must(restore(api.OffsiteRestorePost{Replace: true, DiskOnly: true}))
+	})
+}

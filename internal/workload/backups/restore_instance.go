@@ -152,7 +152,7 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 		r.archive.SharedDisks = slices.Collect(maps.Keys(r.disks))
 	}
 	draft := func(ctx context.Context, view *raftstore.View) (*instances.Import, error) {
-		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, r.bind(view.View))
+		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, r.bind(view.View), r.caller.Requestor)
 		if err != nil || r.post.Copy {
 			return plan, err
 		}

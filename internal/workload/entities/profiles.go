@@ -28,9 +28,11 @@ func (s *Service) CreateProfile(ctx context.Context, project string, post api.Pr
 	if err := checkProfile(ctx, view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
 		return err
 	}
-	return s.env.Propose(ctx, state.KindProfileCreate, state.ProfileCreate{
-		Profile: profileRow(view.Owner(project, state.ProjectFeatureProfiles), post.Name, post.ProfilePut),
-	}, by)
+	row := profileRow(view.Owner(project, state.ProjectFeatureProfiles), post.Name, post.ProfilePut)
+	if err := view.Tenant(by).PermitProfile(project, nil, &row); err != nil {
+		return err
+	}
+	return s.env.Propose(ctx, state.KindProfileCreate, state.ProfileCreate{Profile: row}, by)
 }
 
 func profileRow(project, name string, put api.ProfilePut) state.Profile {
@@ -64,6 +66,9 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 			return err
 		}
 		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
+		if err := view.Tenant(by).PermitProfile(project, row, &body.Profile); err != nil {
+			return err
+		}
 		if err := validate.ProfileChange(view.View, row, &body.Profile); err != nil {
 			return err
 		}

@@ -112,7 +112,7 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	if i, ok := view.InstanceNamed(project, name); ok && view.Has(state.FeatureMissingData) && view.LacksData(i.ID) {
 		return im.prepareInstanceRefill(ctx, view, i, a, by)
 	}
-	plan, err := cfg.Instances.DraftImport(ctx, view, project, a)
+	plan, err := cfg.Instances.DraftImport(ctx, view, project, a, by)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func (im *Import) checkStreams(view *raftstore.View, project, pool string, by *a
 	case x.Backend != driver || !native.Supported:
 		return api.Errorf(api.BadRequest, "Optimized backup storage driver %.40q differs from the target storage pool driver %q", x.Backend, driver).
 			WithHint("choose a pool with that driver, or export again without --optimized-storage")
-	case !native.Confined && (view.IsLimited(by) || !view.AllowsLowLevel(project)):
+	case !native.Confined && (view.IsLimited(by) || !view.AllowsLowLevel(project, by)):
 		return api.Errorf(api.ProjectRestricted, "Optimized %s archives cannot be imported by a restricted client or into a restricted project", driver).
 			WithHint("the kernel trusts their streams; export again without --optimized-storage")
 	}

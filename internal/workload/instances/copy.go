@@ -24,7 +24,7 @@ func (s *Service) PrepareCopy(
 	if err := schema.CheckMemoryLimit(source.Config, post.Config); err != nil {
 		return "", nil, err
 	}
-	i, err := s.draftCopy(ctx, view, source, project, post)
+	i, err := s.draftCopy(ctx, view, source, project, post, by)
 	withSnapshots := snap == nil && !post.Source.InstanceOnly && view.SnapshotCount(source.ID) > 0
 	if err == nil && withSnapshots {
 		err = s.permitCopiedSnapshots(view.View, i, view.SnapshotCount(source.ID))

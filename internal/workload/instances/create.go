@@ -23,7 +23,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 	if post.Name == "" {
 		post.Name = RandomName(view.View, project)
 	}
-	if err := validate.NewVolatile(view.View, project, post.Name, post.Config); err != nil {
+	if err := validate.NewVolatile(view.View, project, post.Name, post.Config, by); err != nil {
 		return "", nil, err
 	}
 	if err := schema.CheckMemoryLimit(nil, post.Config); err != nil {

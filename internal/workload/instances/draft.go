@@ -82,13 +82,13 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	if err := applyInstanceType(view.View, i, post.InstanceType); err != nil {
 		return nil, err
 	}
-	validate.DropUnsafeVolatile(view.View, i)
+	validate.DropUnsafeVolatile(view.View, i, by)
 	err := validate.Config(view.View, &state.Instance{Project: project}, i)
 	if err == nil {
 		_, err = h.rootVolume(view.View, i)
 	}
 	if err == nil {
-		err = view.PermitInstance(nil, i)
+		err = cmp.Or(view.PermitInstance(nil, i), view.Tenant(by).PermitSettings(nil, i))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
@@ -102,7 +102,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 }
 
 // draftCopy is draft for a copy, which inherits from its source whatever the request leaves out.
-func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost) (*state.Instance, error) {
+func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *state.Instance, project string, post api.InstancesPost, by *api.EventRequestor) (*state.Instance, error) {
 	config := map[string]string{}
 	maps.Copy(config, source.Config)
 	maps.Copy(config, post.Config)
@@ -114,7 +114,7 @@ func (h *host) draftCopy(ctx context.Context, view *raftstore.View, source *stat
 		post.Profiles = source.Profiles
 	}
 	post.Source = api.InstanceSource{Type: "none"}
-	i, err := h.draft(ctx, view, project, post, nil, func(string) {})
+	i, err := h.draft(ctx, view, project, post, by, func(string) {})
 	if err != nil {
 		return nil, err
 	}

@@ -45,14 +45,14 @@ type Import struct {
 
 // DraftImport validates the instance in an archive like a new instance on this member. It changes nothing. Its error
 // lists everything that is missing.
-func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive) (*Import, error) {
+func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive, by *api.EventRequestor) (*Import, error) {
 	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
 	if err := target.Check(); err != nil {
 		return nil, err
 	}
 	put, warnings := target.Instance()
 	post := api.InstancesPost{InstancePut: put, Name: a.Instance.Name, Source: api.InstanceSource{Type: "none"}}
-	i, err := s.draft(ctx, view, project, post, nil, func(string) {})
+	i, err := s.draft(ctx, view, project, post, by, func(string) {})
 	if err != nil {
 		return nil, adapt.WithOverrideHint(err)
 	}
@@ -152,7 +152,7 @@ func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Ar
 // keepIdentity gives a draft the validated volatile keys of its archive that draft has replaced.
 func keepIdentity(view *state.View, i *state.Instance, config map[string]string) {
 	keys := []string{"volatile.apply_template", state.CloudInitIDKey}
-	if view.AllowsLowLevel(i.Project) {
+	if view.AllowsLowLevel(i.Project, nil) {
 		keys = append(keys, "volatile.uuid", "volatile.uuid.generation")
 	}
 	delete(i.Config, "volatile.apply_template")

@@ -91,7 +91,7 @@ func (p persistence) draft(ctx context.Context) (*state.View, *state.Instance, e
 	if err != nil {
 		return nil, nil, err
 	}
-	next, err := draftUpdate(view, i, put)
+	next, err := draftUpdate(view, i, put, p.by)
 	if err != nil {
 		return nil, nil, err
 	}

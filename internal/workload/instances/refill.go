@@ -18,6 +18,9 @@ func (s *Service) Refill(ctx context.Context, id string, content refill.Content,
 		if err != nil {
 			return err
 		}
+		if err := view.Tenant(by).PermitUse(i); err != nil {
+			return err
+		}
 		if err := r.checkStopped(id, errRunning(i)); err != nil {
 			return err
 		}

@@ -133,7 +133,10 @@ func (r *runner) planRefresh(
 	if err != nil {
 		return plan, nil, err
 	}
-	if wanted, err = draftUpdate(view, i, from.request().settingsFor(view, i)); err != nil {
+	if err := view.Tenant(by).PermitUse(i); err != nil {
+		return plan, nil, err
+	}
+	if wanted, err = draftUpdate(view, i, from.request().settingsFor(view, i), by); err != nil {
 		return plan, nil, err
 	}
 	if disk, err := checkOwnVolumes(view, i, wanted, from.SharedDisks); err != nil {

@@ -251,6 +251,15 @@ func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instanc
 	if err != nil {
 		return nil, err
 	}
+	tenant := view.Tenant(t.by)
+	if err := cmp.Or(tenant.PermitUse(i), tenant.PermitSettings(i, next)); err != nil {
+		return nil, err
+	}
+	for id := range t.Volumes {
+		if err := tenant.PermitVolume(id); err != nil {
+			return nil, err
+		}
+	}
 	next.RootID = t.root
 	if status, err := t.status(t.id); err != nil || !isActive(status) {
 		return next, err

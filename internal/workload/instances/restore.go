@@ -113,7 +113,7 @@ func draftRestore(view *state.View, i *state.Instance, snap *state.Snapshot, dis
 	if err := validate.Profiles(view, i.Project, put.Profiles); err != nil {
 		return nil, err
 	}
-	next, err := draftUpdate(view, i, put)
+	next, err := draftUpdate(view, i, put, nil) // restoration.draft checks the requestor
 	if err != nil {
 		return nil, err
 	}

@@ -69,7 +69,12 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err := schema.CheckMemoryLimit(i.Config, put.Config); err != nil {
 		return err
 	}
-	next, err := draftUpdate(view, i, put)
+	if refusal := view.Tenant(by).PermitUse(i); refusal != nil { // a running container keeps some of the access that a change removes
+		if err := r.checkStopped(i.ID, refusal); err != nil {
+			return err
+		}
+	}
+	next, err := draftUpdate(view, i, put, by)
 	if err != nil {
 		return err
 	}
@@ -109,7 +114,7 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 }
 
 // draftUpdate returns the validated row that a request asks for.
-func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut) (*state.Instance, error) {
+func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) (*state.Instance, error) {
 	next := i.Clone()
 	next.Description, next.Ephemeral, next.Profiles = put.Description, put.Ephemeral, put.Profiles
 	next.Config, next.Devices = state.WithoutEmpty(put.Config), storedDevices(put.Devices)
@@ -117,7 +122,7 @@ func draftUpdate(view *state.View, i *state.Instance, put api.InstancePut) (*sta
 		return nil, err
 	}
 	validate.KeepVolatile(i, next)
-	if err := validate.Update(view, i, next); err != nil {
+	if err := validate.Update(view, i, next, by); err != nil {
 		return nil, err
 	}
 	if err := view.CheckProtectable(next); err != nil { // before the container gets the device

@@ -122,7 +122,7 @@ func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 
 // draft validates a new instance and the offered snapshots like those of an archive.
 func (r instanceReceiver) draft(ctx context.Context, view *raftstore.View, o *offer) (*instances.Import, error) {
-	plan, err := r.cfg.Instances.DraftImport(ctx, view, r.project, r.archive(view.View, o))
+	plan, err := r.cfg.Instances.DraftImport(ctx, view, r.project, r.archive(view.View, o), r.by)
 	if err != nil {
 		return nil, err
 	}

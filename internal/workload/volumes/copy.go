@@ -111,6 +111,9 @@ func (s *Service) PrepareRefresh(view *state.View, from Source, target *state.En
 // Refresh gives a volume of this member the content and the snapshots of its origin, and transfers only the differences. The
 // volume keeps its settings and its own snapshots, and is replaced as by Restore.
 func (s *Service) Refresh(ctx context.Context, id string, from Origin, by *api.EventRequestor) error {
+	if err := s.cfg.Store.Local().Tenant(by).PermitVolume(id); err != nil {
+		return err
+	}
 	h, err := s.openExclusive(ctx, id, "refresh")
 	if err != nil {
 		return err

@@ -14,6 +14,9 @@ func (s *Service) Refill(ctx context.Context, id string, content refill.Content,
 	if _, isVolume := s.cfg.Store.Local().Entity(id); !isVolume {
 		return errNotFound()
 	}
+	if err := s.cfg.Store.Local().Tenant(by).PermitVolume(id); err != nil {
+		return err
+	}
 	attempt, err := s.cfg.Refills.Begin(ctx, id, "", content, by)
 	if err != nil {
 		return err

@@ -11,6 +11,9 @@ import (
 // Replace gives a volume of this member the content that create writes, with the guarantees of Restore. The volume keeps its
 // configuration and its snapshots.
 func (s *Service) Replace(ctx context.Context, id string, create storage.Creator, by *api.EventRequestor) error {
+	if err := s.cfg.Store.Local().Tenant(by).PermitVolume(id); err != nil {
+		return err
+	}
 	h, err := s.openExclusive(ctx, id, "restore")
 	if err != nil {
 		return err

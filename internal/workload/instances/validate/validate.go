@@ -75,14 +75,17 @@ func Bounds(i *state.Instance) error {
 }
 
 // Update validates the change of an existing instance, before the host does any of it.
-func Update(view *state.View, before, after *state.Instance) error {
+func Update(view *state.View, before, after *state.Instance, by *api.EventRequestor) error {
 	if err := checkCounts(after); err != nil {
 		return err
 	}
-	if err := cmp.Or(permitVolatile(view, before, after), Config(view, before, after), ForType(view, before, after)); err != nil {
+	if err := cmp.Or(permitVolatile(view, before, after, by), Config(view, before, after), ForType(view, before, after)); err != nil {
 		return err
 	}
 	if err := view.PermitInstance(before, after); err != nil {
+		return err
+	}
+	if err := view.Tenant(by).PermitSettings(before, after); err != nil {
 		return err
 	}
 	return ChangedDevices(view, before, after)

@@ -34,10 +34,10 @@ func isSafeVolatile(key string) bool {
 		key == api.ApplicationKey || strings.HasSuffix(key, ".hwaddr") || strings.HasSuffix(key, ".apply_quota")
 }
 
-// permitVolatile refuses a client's change of volatile keys in a restricted project. The replicated command cannot decide
-// that, because the daemon sets these keys by the same command.
-func permitVolatile(view *state.View, before, next *state.Instance) error {
-	if view.AllowsLowLevel(next.Project) {
+// permitVolatile refuses a client's change of volatile keys in a restricted project, and a restricted client's in any. The
+// replicated command cannot decide that, because the daemon sets these keys by the same command.
+func permitVolatile(view *state.View, before, next *state.Instance, by *api.EventRequestor) error {
+	if view.AllowsLowLevel(next.Project, by) {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(next.Config)) {
@@ -56,14 +56,14 @@ func permitVolatile(view *state.View, before, next *state.Instance) error {
 
 // NewVolatile is permitVolatile for the configuration that a client sends for a new instance. The cluster group is the
 // daemon's own record of the placement.
-func NewVolatile(view *state.View, project, name string, config map[string]string) error {
+func NewVolatile(view *state.View, project, name string, config map[string]string, by *api.EventRequestor) error {
 	placed := &state.Instance{Config: map[string]string{state.ClusterGroupKey: config[state.ClusterGroupKey]}}
-	return permitVolatile(view, placed, &state.Instance{Project: project, Name: name, Config: config})
+	return permitVolatile(view, placed, &state.Instance{Project: project, Name: name, Config: config}, by)
 }
 
 // DropUnsafeVolatile removes what NewVolatile would refuse from a copy or an import, whose keys the daemon has set.
-func DropUnsafeVolatile(view *state.View, i *state.Instance) {
-	if !view.AllowsLowLevel(i.Project) {
+func DropUnsafeVolatile(view *state.View, i *state.Instance, by *api.EventRequestor) {
+	if !view.AllowsLowLevel(i.Project, by) {
 		maps.DeleteFunc(i.Config, func(key, _ string) bool {
 			return state.IsVolatile(key) && !isSafeVolatile(key) && key != state.ClusterGroupKey
 		})

@@ -2,7 +2,6 @@
 
 import { path } from "../core/api.js";
 import { cluster, needsAdministrator, reloadPage } from "../core/cluster.js";
-import { isTrue } from "../core/containers.js";
 import { credential } from "../core/credential.js";
 import { incus } from "../core/format.js";
 import { html } from "../core/html.js";
@@ -31,11 +30,6 @@ const removalCommand = (fingerprint) => incus("", "config", "trust", "remove", f
 export function addUser(allProjects) {
   /** @param {Values} values */
   const chosen = (values) => allProjects.filter((project) => values[`project_${project.name}`]);
-  /** @param {Project} project */
-  const rootWarning = ({ name, config }) =>
-    !isTrue(config.restricted ?? "") &&
-    html`<p class="doubt">The project ${name} is not restricted, so its users can become root on every member. The
-      command <code>incus project create-team</code> creates a restricted project.</p>`;
   return {
     verb: "Add",
     subject: "a user",
@@ -49,7 +43,7 @@ export function addUser(allProjects) {
       ]),
       values.access === "all"
         ? html`<p class="doubt">An administrator can become root on every member.</p>`
-        : [allProjects.map(({ name }) => checkField(`project_${name}`, name)), chosen(values).map(rootWarning)],
+        : allProjects.map(({ name }) => checkField(`project_${name}`, name)),
     ],
     isReady: (values) => values.access === "all" || chosen(values).length > 0,
     steps(values) {
