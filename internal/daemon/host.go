@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/cluster/mesh"
@@ -132,6 +133,7 @@ func (d *Daemon) openHost() *Host {
 	networks := network.New(network.Config{
 		Dir: paths.Dir, Log: d.log, MACPattern: d.macPattern, ContainerPID: d.containerPID, Peers: d.protectedPeers,
 		Owner:          func() string { return d.builder.ClusterID() },
+		HasTenants:     d.hasTenants,
 		OnHealthChange: func(id string) { d.applier.Recheck(id) },
 	})
 	proxies := proxy.New(proxy.Config{
@@ -205,6 +207,12 @@ func (d *Daemon) macPattern(project string) string {
 		return view.MACPattern(project)
 	}
 	return ""
+}
+
+// hasTenants reports whether tenants can use a network.
+func (d *Daemon) hasTenants(id string) bool {
+	view := d.current.Local()
+	return view.Loaded() && slices.Contains(view.TenantNetworks(), id)
 }
 
 // closeHost stops the networks' processes if the containers were stopped. Otherwise those that are in use keep running.

@@ -43,9 +43,7 @@ func (m *Manager) serverArgs(n Network) ([]string, error) {
 	if os.Geteuid() == 0 {
 		args = append(args, "--user=nobody")
 	}
-	if n.Config["dns.include_hosts"] == "false" {
-		args = append(args, "--no-hosts")
-	}
+	args = append(args, m.hostsArgs(n)...)
 	if n.Config["dns.mode"] == "none" {
 		args = append(args, "--dhcp-ignore-names")
 	} else {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 )
@@ -54,6 +55,8 @@ type Applier struct {
 	later   later
 	current string    // the database whose tables have all that was committed before this start; see catchUp
 	asked   time.Time // when catchUp last got no answer
+	// tenantNetworks is the result of View.TenantNetworks at the last scan.
+	tenantNetworks []string
 }
 
 // NewApplier returns an Applier. It works while Run runs.
@@ -103,13 +106,23 @@ func (a *Applier) scan(view *raftstore.View) {
 		ids = a.allIDs(view)
 	}
 	a.seen = view
-	rechecks := a.rechecks.take()
+	rechecks := append(a.rechecks.take(), a.changedTenancy(view)...)
 	for _, id := range rechecks {
 		a.restart[id] = true
 	}
 	for _, id := range slices.Concat(ids, rechecks, a.later.due()) {
 		a.enqueue(a.observe(view, id), id)
 	}
+}
+
+// changedTenancy returns the networks that have got their first tenant since the last scan, or lost their last. Their DNS depends on it.
+func (a *Applier) changedTenancy(view *raftstore.View) []string {
+	if !view.Loaded() {
+		return nil
+	}
+	before, now := a.tenantNetworks, view.TenantNetworks()
+	a.tenantNetworks = now
+	return collect.Filter(slices.Concat(before, now), func(id string) bool { return slices.Contains(before, id) != slices.Contains(now, id) })
 }
 
 // allIDs lists the IDs of all entities in the cluster state or in this member's records.
