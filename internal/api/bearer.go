@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/bearertoken"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/listen"
 	"incusd/internal/state"
@@ -59,7 +60,7 @@ type bearer struct {
 // certificate, and is signed with its key. If the token is not valid, the caller keeps the identity that the
 // connection shows. The same happens when the caller's source has sent too many tokens with a false signature.
 func (s *Server) byBearer(r *http.Request, c *caller, text string) {
-	subject := trust.BearerSubject(text)
+	subject := bearertoken.Subject(text)
 	if subject == "" {
 		return
 	}
@@ -99,7 +100,7 @@ func (s *Server) verify(r *http.Request, text string, row *state.Certificate) *b
 	if err != nil || trust.CheckValid(cert, s.cfg.Now()) != nil {
 		return nil
 	}
-	claims, err := trust.VerifyBearer(text, cert, r, s.cfg.Now())
+	claims, err := bearertoken.Verify(text, cert, r, s.cfg.Now())
 	if err != nil {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/bearertoken"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -106,7 +107,7 @@ func (s *Server) replacement(c *call, text string) (*x509.Certificate, error) {
 	if err := s.checkClient(cert); err != nil || c.caller.admin() || !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
 		return cert, err
 	}
-	if _, err := trust.VerifyBearer(bearerOf(c.Request), cert, c.Request, s.cfg.Now()); err != nil {
+	if _, err := bearertoken.Verify(bearerOf(c.Request), cert, c.Request, s.cfg.Now()); err != nil {
 		return nil, api.Errorf(api.NotAuthorized, "No proof of possession of the new certificate's key").
 			WithHint("add a token signed with the new key: Authorization: Bearer $(incus remote get-client-token 5m)")
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 
 	"incusd/api"
+	"incusd/bearertoken"
 	"incusd/internal/config"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
@@ -73,7 +74,7 @@ func (s *Server) provedCertificate(c *call, req *api.CertificatesPost) (*x509.Ce
 	if err != nil {
 		return nil, err
 	}
-	if err := trust.VerifyRedemption(proof, req.TrustToken, cert, c.Request, s.cfg.Now()); err != nil {
+	if err := bearertoken.VerifyRedemption(proof, req.TrustToken, cert, c.Request, s.cfg.Now()); err != nil {
 		return nil, api.Errorf(api.NotAuthorized, "No proof of possession of the certificate's key: %v", err).
 			WithHint("this attempt has not used the token; sign the request again")
 	}

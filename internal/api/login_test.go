@@ -13,6 +13,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"incusd/api"
+	"incusd/bearertoken"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -31,12 +32,12 @@ func (b *fixture) newPage(curve elliptic.Curve) page {
 	return page{pair, b}
 }
 
-func (p page) claims(method, path string) trust.Bearer {
+func (p page) claims(method, path string) bearertoken.Claims {
 	expiry := jwt.NewNumericDate(p.fixture.clock.Add(2 * time.Minute))
-	return trust.Bearer{RegisteredClaims: jwt.RegisteredClaims{Subject: p.Fingerprint(), ExpiresAt: expiry}, Request: method + " " + path}
+	return bearertoken.Claims{RegisteredClaims: jwt.RegisteredClaims{Subject: p.Fingerprint(), ExpiresAt: expiry}, Request: method + " " + path}
 }
 
-func (p page) sign(claims trust.Bearer) string {
+func (p page) sign(claims bearertoken.Claims) string {
 	text, err := jwt.NewWithClaims(jwt.SigningMethodES256, claims).SignedString(p.TLS.PrivateKey)
 	if err != nil {
 		p.fixture.t.Fatal(err)
@@ -52,7 +53,7 @@ func (p page) request(method, path string, body any) request {
 	return withBearer(method, path, p.sign(p.claims(method, path)), body)
 }
 
-func (p page) proof(token *api.CertificateAddToken) trust.Bearer {
+func (p page) proof(token *api.CertificateAddToken) bearertoken.Claims {
 	claims := p.claims("POST", "/1.0/certificates")
 	claims.Redeems = fmt.Sprintf("%x", sha256.Sum256([]byte(token.String())))
 	return claims

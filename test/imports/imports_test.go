@@ -41,7 +41,7 @@ var confined = map[string][]string{
 	"go.etcd.io/bbolt":                    {"internal/localstore", "internal/raftstore"},
 	"github.com/hashicorp/go-memdb":       {"internal/state"},
 	"github.com/gorilla/mux":              {"internal/api"},
-	"github.com/golang-jwt/jwt/v5":        {"internal/trust"},
+	"github.com/golang-jwt/jwt/v5":        {"bearertoken"},
 	// They decode outside input without a limit, so the packages that use them set one.
 	"github.com/google/go-containerregistry": {"internal/workload/images/oci", "internal/testenv/registry"},
 	"github.com/opencontainers/umoci":        {"internal/workload/images/oci"},

@@ -31,7 +31,8 @@ var layers = [][]string{
 
 // sharedWithClient are the packages outside internal that the daemon may import.
 var sharedWithClient = []string{
-	"api", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "recoverykit", "simplestreams", "spelling", "yamltext",
+	"api", "bearertoken", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "recoverykit", "simplestreams", "spelling",
+	"yamltext",
 }
 
 // exceptions are the imports that the layers would forbid.

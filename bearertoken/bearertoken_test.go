@@ -1,4 +1,4 @@
-package trust
+package bearertoken
 
 import (
 	"net/http/httptest"
@@ -7,10 +7,21 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+
+	"incusd/internal/trust"
 )
 
+func generate(t testing.TB) *trust.KeyPair {
+	t.Helper()
+	pair, err := trust.Generate(trust.Client)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return pair
+}
+
 // sign makes a bearer token as clients do.
-func sign(t testing.TB, pair *KeyPair, method jwt.SigningMethod, claims jwt.Claims) string {
+func sign(t testing.TB, pair *trust.KeyPair, method jwt.SigningMethod, claims jwt.Claims) string {
 	t.Helper()
 	text, err := jwt.NewWithClaims(method, claims).SignedString(pair.TLS.PrivateKey)
 	if err != nil {
@@ -20,7 +31,7 @@ func sign(t testing.TB, pair *KeyPair, method jwt.SigningMethod, claims jwt.Clai
 }
 
 func TestBearerTokenIsItsCertificatesAndOfItsTime(t *testing.T) {
-	pair, other := generate(t, Client), generate(t, Client)
+	pair, other := generate(t), generate(t)
 	now := time.Now().Truncate(time.Second)
 	claims := func(change func(*jwt.RegisteredClaims)) jwt.RegisteredClaims {
 		c := jwt.RegisteredClaims{
@@ -32,10 +43,10 @@ func TestBearerTokenIsItsCertificatesAndOfItsTime(t *testing.T) {
 	r := httptest.NewRequest("GET", "/1.0", nil)
 	same := func(*jwt.RegisteredClaims) {}
 	good := sign(t, pair, jwt.SigningMethodES384, claims(same))
-	if got, err := VerifyBearer(good, pair.Cert, r, now); err != nil || !got.ExpiresAt.Equal(now.Add(time.Minute)) {
+	if got, err := Verify(good, pair.Cert, r, now); err != nil || !got.ExpiresAt.Equal(now.Add(time.Minute)) {
 		t.Fatalf("%v, %v", got, err)
 	}
-	if got := BearerSubject(good); got != pair.Fingerprint() {
+	if got := Subject(good); got != pair.Fingerprint() {
 		t.Errorf("subject %q", got)
 	}
 	unsigned, err := jwt.NewWithClaims(jwt.SigningMethodNone, claims(same)).SignedString(jwt.UnsafeAllowNoneSignatureType)
@@ -60,17 +71,17 @@ func TestBearerTokenIsItsCertificatesAndOfItsTime(t *testing.T) {
 		"not signed":           {unsigned, now},
 		"signed by the public": {shared, now},
 		"changed":              {good[:len(good)-4] + "AAAA", now},
-		"too long":             {good + strings.Repeat("A", maxBearer), now},
+		"too long":             {good + strings.Repeat("A", maxLength), now},
 		"nothing":              {"", now},
 	} {
-		if _, err := VerifyBearer(test.text, pair.Cert, r, test.at); err == nil {
+		if _, err := Verify(test.text, pair.Cert, r, test.at); err == nil {
 			t.Errorf("%s: it is taken", name)
 		}
 	}
 }
 
 func FuzzBearer(f *testing.F) {
-	pair := generate(f, Client)
+	pair := generate(f)
 	now := time.Now()
 	f.Add(sign(f, pair, jwt.SigningMethodES384, jwt.RegisteredClaims{Subject: pair.Fingerprint(), ExpiresAt: jwt.NewNumericDate(now.Add(-time.Minute))}))
 	f.Add("eyJhbGciOiJub25lIn0.eyJzdWIiOiJ4In0.")
@@ -78,11 +89,11 @@ func FuzzBearer(f *testing.F) {
 	f.Add("GET /%31.0")
 	r := httptest.NewRequest("GET", "/1.0", nil)
 	f.Fuzz(func(t *testing.T, text string) {
-		_ = BearerSubject(text) // must not panic
-		if (&Bearer{Request: text}).names(r) && !strings.HasPrefix(text, "GET ") {
+		_ = Subject(text) // must not panic
+		if (&Claims{Request: text}).names(r) && !strings.HasPrefix(text, "GET ") {
 			t.Fatal("a token for another method is taken")
 		}
-		if _, err := VerifyBearer(text, pair.Cert, r, now); err == nil {
+		if _, err := Verify(text, pair.Cert, r, now); err == nil {
 			t.Fatal("a token that the key has not signed is taken")
 		}
 	})

@@ -1,4 +1,7 @@
-package trust
+// Package bearertoken verifies the JWTs with which a client proves that it has the key of its certificate.
+//
+// The daemon and "incus webui" share it. It knows nothing of which certificates are trusted.
+package bearertoken
 
 import (
 	"crypto/ecdsa"
@@ -16,19 +19,19 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 )
 
-// maxBearer limits the length of a bearer token, in bytes. Those of clients have some hundred.
-const maxBearer = 4 << 10
+// maxLength limits the length of a bearer token, in bytes. Those of clients have some hundred.
+const maxLength = 4 << 10
 
 // maxRequestLifetime limits how far in the future a request token may expire.
 const maxRequestLifetime = 5 * time.Minute
 
-// bearerMethods are the signature methods that clients use. They fit the keys of certificates.
-var bearerMethods = []string{"ES256", "ES384", "ES512", "RS256", "RS384", "RS512"}
+// methods are the signature methods that clients use. They fit the keys of certificates.
+var methods = []string{"ES256", "ES384", "ES512", "RS256", "RS384", "RS512"}
 
-// BearerSubject returns the fingerprint that a bearer token (a JWT) names, without checking the signature. It returns
+// Subject returns the fingerprint that a bearer token (a JWT) names, without checking the signature. It returns
 // "" if the text is no such token.
-func BearerSubject(text string) string {
-	if len(text) > maxBearer {
+func Subject(text string) string {
+	if len(text) > maxLength {
 		return ""
 	}
 	var claims jwt.RegisteredClaims
@@ -38,8 +41,8 @@ func BearerSubject(text string) string {
 	return claims.Subject
 }
 
-// A Bearer has the claims of a bearer token.
-type Bearer struct {
+// Claims are those of a bearer token.
+type Claims struct {
 	jwt.RegisteredClaims
 	// Request makes the token a request token, which is valid only for this method and target, such as "GET /1.0?project=shop".
 	Request string `json:"incus_request,omitempty"`
@@ -47,15 +50,15 @@ type Bearer struct {
 	Redeems string `json:"incus_redeems,omitempty"`
 }
 
-// VerifyBearer checks that the key of cert has signed a bearer token, that the token is valid for r at the time now, and
+// Verify checks that the key of cert has signed a bearer token, that the token is valid for r at the time now, and
 // that it names cert. A token without an expiry is refused.
-func VerifyBearer(text string, cert *x509.Certificate, r *http.Request, now time.Time) (*Bearer, error) {
-	if len(text) > maxBearer {
+func Verify(text string, cert *x509.Certificate, r *http.Request, now time.Time) (*Claims, error) {
+	if len(text) > maxLength {
 		return nil, errors.New("the bearer token is too long")
 	}
-	var claims Bearer
-	parser := jwt.NewParser(jwt.WithValidMethods(bearerMethods), jwt.WithExpirationRequired(),
-		jwt.WithSubject(Fingerprint(cert)), jwt.WithTimeFunc(func() time.Time { return now }))
+	var claims Claims
+	parser := jwt.NewParser(jwt.WithValidMethods(methods), jwt.WithExpirationRequired(),
+		jwt.WithSubject(hexSHA256(cert.Raw)), jwt.WithTimeFunc(func() time.Time { return now }))
 	if _, err := parser.ParseWithClaims(text, &claims, func(*jwt.Token) (any, error) { return cert.PublicKey, nil }); err != nil {
 		return nil, err
 	}
@@ -73,8 +76,8 @@ func VerifyBearer(text string, cert *x509.Certificate, r *http.Request, now time
 }
 
 // names reports whether a request token is for r. It compares decoded paths, because a proxy may change their escaping.
-func (b *Bearer) names(r *http.Request) bool {
-	method, target, _ := strings.Cut(b.Request, " ")
+func (c *Claims) names(r *http.Request) bool {
+	method, target, _ := strings.Cut(c.Request, " ")
 	signed, err := url.ParseRequestURI(target)
 	return err == nil && method == r.Method && signed.Path == r.URL.Path && signed.RawQuery == r.URL.RawQuery
 }
@@ -86,13 +89,17 @@ func VerifyRedemption(proof, addToken string, cert *x509.Certificate, r *http.Re
 	if key, ok := cert.PublicKey.(*ecdsa.PublicKey); !ok || key.Curve != elliptic.P256() {
 		return errors.New("the key is not ECDSA P-256")
 	}
-	claims, err := VerifyBearer(proof, cert, r, now)
+	claims, err := Verify(proof, cert, r, now)
 	if err != nil {
 		return err
 	}
-	sum := sha256.Sum256([]byte(addToken))
-	if claims.Request == "" || claims.Redeems != hex.EncodeToString(sum[:]) {
+	if claims.Request == "" || claims.Redeems != hexSHA256([]byte(addToken)) {
 		return errors.New("the bearer token was not signed for this redemption")
 	}
 	return nil
+}
+
+func hexSHA256(data []byte) string {
+	sum := sha256.Sum256(data)
+	return hex.EncodeToString(sum[:])
 }
