@@ -57,6 +57,9 @@ func (s *system) webInterface(ctx context.Context) error {
 	if err := browser.Open(link); err != nil {
 		return err
 	}
+	if _, err := timeOfText(browser, "h1", "Overview"); err != nil { // the login is complete
+		return err
+	}
 	origin, err := browser.Eval("location.origin")
 	if err != nil {
 		return err

@@ -103,7 +103,7 @@ func TestTenantWorksWithinItsProject(t *testing.T) {
 func TestInterfaceInAFolderReachesTheAPI(t *testing.T) {
 	folder := t.TempDir()
 	page := `<body><script>
-		const events = new WebSocket("ws://" + location.host + "/1.0/events?type=lifecycle");
+		const events = new WebSocket("wss://" + location.host + "/1.0/events?type=lifecycle");
 		events.onopen = () => fetch("/1.0/profiles", {method: "POST", body: '{"name": "p"}'});
 		events.onmessage = (e) => { document.body.textContent = JSON.parse(e.data).metadata.action };
 	</script>`
@@ -111,7 +111,30 @@ func TestInterfaceInAFolderReachesTheAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("INCUS_UI", folder)
+	all := servers.New(t, binaries.Dir, 1)
+	s := all[0]
+	servers.Form(all)
+	b, certificate := withCertificate(s)
+	s.Incus("config", "trust", "add-certificate", certificate)
+	b.visit("")
+	b.sees("body", "^profile-created$")
+}
+
+func TestLinkOfWebUIAdmitsOnlyTheSignedRequestsOfOneBrowser(t *testing.T) {
 	s := servers.New(t, binaries.Dir, 1)[0]
 	s.Start()
-	administrator(s).sees("body", "^profile-created$")
+	once := link(s)
+	b := newBrowser(t, t.TempDir())
+	b.open(once)
+	b.sees("h1", "Overview")
+	b.visit("profiles")
+	b.sees("tbody", "default")
+	if got := b.eval(`fetch("/1.0/profiles").then((r) => r.status + location.hash)`); got != "403" {
+		t.Errorf("an unsigned request: %s", got)
+	}
+	want(s, "", "config trust list -f csv")
+
+	other := newBrowser(t, t.TempDir())
+	other.open(once)
+	other.sees("main", "A link works once")
 }

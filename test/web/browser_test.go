@@ -57,6 +57,7 @@ func administrator(s *servers.Server) *browser {
 	url := link(s) // first, so that it still runs when a failed test logs the page
 	b := newBrowser(s.T, s.T.TempDir())
 	b.open(url)
+	b.sees("nav[aria-label=Sections] a, button.menu", `\S`) // the login is complete
 	return b
 }
 

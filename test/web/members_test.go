@@ -51,9 +51,11 @@ func TestPageFollowsTheClusterWithoutAReload(t *testing.T) {
 	if other := b.eval(foreignURLs); other != "" {
 		t.Errorf("the page has asked for %s", other)
 	}
-	b.check(b.Do("DELETE", "/cookie", nil, nil))
-	b.open(once)
-	b.sees("body", "A link works once")
+	var cookies []object
+	b.check(b.Do("GET", "/cookie", nil, &cookies))
+	if len(cookies) > 0 {
+		t.Errorf("the browser has cookies: %v", cookies)
+	}
 }
 
 //test:long

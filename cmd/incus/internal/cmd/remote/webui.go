@@ -26,7 +26,8 @@ func NewWebUICommand(a *cli.App) *cobra.Command {
 		Short: "Print a link to the web interface",
 		Long: "Print a single-use link to the web interface.\n\n" +
 			"The browser that opens the link has your permissions until this command is interrupted. It must run\n" +
-			"on this host, or connect through an SSH tunnel.",
+			"on this host, or connect through an SSH tunnel. A custom interface (INCUS_UI) needs a client\n" +
+			"certificate in the browser instead.",
 		Example: "  incus webui prod:\n  ssh -t -L 8080:127.0.0.1:8080 server1 incus webui --port 8080",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := a.ConnectOnly(args)

@@ -15,9 +15,12 @@ import { button, card, errorText, heading, note, notice, preformatted, toolbar }
 
 /** @import {APIError} from "../core/api.js" */
 
+/** A member serves only HTTPS, so this page has come through incus webui, which accepts only the token of its own link. */
+const isProxied = location.protocol === "http:";
+
 /**
- * TokenForm waits for a click also with the token of a link. Otherwise a mail scanner would use the token up, and any site
- * could log the browser in as somebody else.
+ * TokenForm waits for a click also with the token of a member's link. Otherwise a mail scanner would use the token up, and any
+ * site could log the browser in as somebody else.
  * @param {{linked: string}} props
  */
 function TokenForm({ linked }) {
@@ -49,6 +52,19 @@ const otherLogins = () =>
     <p>You can also import a trusted client certificate into the browser, and then restart the browser.</p>
   </details>`;
 
+/**
+ * ProxyLogin redeems the link of incus webui.
+ * @param {{linked: string}} props
+ */
+function ProxyLogin({ linked }) {
+  const [error, setError] = useState(/** @type {APIError | null} */ (null));
+  useLayoutEffect(() => {
+    if (linked) logIn(linked).then(refreshCluster, (thrown) => setError(asAPIError(thrown)));
+  }, [linked]);
+  if (error) return notice("bad", errorText(error));
+  return note(linked ? "Logging in…" : html`Run <code>incus webui</code>, and open the link that it prints.`);
+}
+
 /** @param {string} fingerprint */
 const leftoverNotice = (fingerprint) =>
   notice(
@@ -60,6 +76,9 @@ const leftoverNotice = (fingerprint) =>
 export function Login() {
   const linked = useStore(linkedToken);
   useLayoutEffect(() => () => linkedToken.set(""), []);
+  if (isProxied) {
+    return html`<div class="login">${card("", heading("Log in"), html`<${ProxyLogin} key=${linked} linked=${linked} />`)}</div>`;
+  }
   return html`<div class="login">
     ${card(
       "",
