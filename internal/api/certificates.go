@@ -45,20 +45,21 @@ func (s *Server) certificatesGet(c *call, view *raftstore.View) (reply, error) {
 	return listedItems(c, view, c.caller.certificates(view, ""), certificateURL)
 }
 
-// findCertificate returns the trusted certificate that the path names, by its fingerprint or by the beginning of it.
-// If several certificates match, it fails.
+// findCertificate returns the trusted certificate that the path names, by its fingerprint, by the beginning of that, or by its
+// name. If several certificates match, it fails.
 func findCertificate(c *call, view *raftstore.View) (api.Certificate, error) {
-	prefix := strings.ToLower(c.name("fingerprint"))
-	if prefix == "" {
+	text := c.name("fingerprint")
+	if text == "" {
 		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found")
 	}
-	switch found := c.caller.certificates(view, prefix); len(found) {
+	found := addNamesakes(c.caller.certificates(view, strings.ToLower(text)), text, &c.caller, view)
+	switch len(found) {
 	case 0:
-		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found")
+		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found").WithHint("see incus config trust list")
 	case 1:
 		return found[0], nil
 	}
-	return api.Certificate{}, api.Errorf(api.BadRequest, "More than one certificate matches").WithHint("use a longer prefix; incus config trust list -c nF shows the full fingerprints")
+	return api.Certificate{}, errAmbiguousCertificate(found, &c.caller)
 }
 
 // ownCertificate is findCertificate for a change. A caller who is not an administrator can only change the

@@ -212,3 +212,35 @@ func TestProjectsWithoutRestrictionHaveToBeMeant(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestCertificateIsFoundByAnUnambiguousName(t *testing.T) {
+	b := newCluster(t, "node1")
+	add := func(name string) string {
+		pair := newPair(t, trust.Client)
+		body := api.CertificatesPost{Name: name, Type: "client", Certificate: string(pair.CertPEM)}
+		if w := b.do(request{method: "POST", path: "/1.0/certificates", body: body}); w.Code != http.StatusCreated {
+			t.Fatal(w.Body)
+		}
+		return pair.Fingerprint()
+	}
+	remove := func(text string) request { return request{method: "DELETE", path: "/1.0/certificates/" + text} }
+	first, second := add("laptop"), add("laptop")
+	likePrefix := add(first[:12])
+	add(second)
+	add("Jane's desk")
+	for text, candidates := range map[string][]string{"laptop": {first, second}, first[:12]: {first, likePrefix}} {
+		for _, fingerprint := range candidates {
+			wantRefusal(t, b.do(remove(text)), 400, api.BadRequest, fingerprint[:12]+` (client "`)
+		}
+	}
+	wantRefusal(t, b.do(remove("lap")), 404, api.NotFound, "Certificate not found")
+	for _, text := range []string{second, "laptop", "Jane's%20desk"} {
+		if w := b.do(remove(text)); w.Code != http.StatusOK {
+			t.Errorf("%s: %s", text, w.Body)
+		}
+	}
+	wantRefusal(t, b.do(remove("laptop")), 404, api.NotFound, "Certificate not found")
+	add("phone")
+	byTenant := request{method: "GET", path: "/1.0/certificates/phone", cert: b.trustClient(true, "default")}
+	wantRefusal(t, b.do(byTenant), 404, api.NotFound, "Certificate not found")
+}

@@ -34,7 +34,8 @@ func (b *fixture) newPage(curve elliptic.Curve) page {
 
 func (p page) claims(method, path string) bearertoken.Claims {
 	expiry := jwt.NewNumericDate(p.fixture.clock.Add(2 * time.Minute))
-	return bearertoken.Claims{RegisteredClaims: jwt.RegisteredClaims{Subject: p.Fingerprint(), ExpiresAt: expiry}, Request: method + " " + path}
+	registered := jwt.RegisteredClaims{Subject: p.Fingerprint(), ExpiresAt: expiry}
+	return bearertoken.Claims{RegisteredClaims: registered, Request: method + " " + path}
 }
 
 func (p page) sign(claims bearertoken.Claims) string {

@@ -94,7 +94,7 @@ func trustAddCommand(a *cli.App) *cobra.Command {
 		Short: "Issue a trust token for a new client",
 		Long: "Issue a trust token for a new client.\n\n" +
 			"Pass the token to \"incus remote add\" on the client, or paste it into the web interface at\n" +
-			"https://SERVER:8443/. It can be used once, and expires after core.remote_token_expiry if that key is set.",
+			"https://SERVER:8443/. It can be used once, and expires after a day, or core.remote_token_expiry.",
 		Example: "  incus config trust add laptop\n  incus config trust add build --restricted --projects shop,web",
 		Args:    cli.ArgsRange(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -249,8 +249,8 @@ func trustListCommand(a *cli.App) *cobra.Command {
 			return list.PrintAs(a, rows, found)
 		},
 	}
-	flags.Register(cmd, "ntdfe")
-	flags.Optional = "d"
+	flags.Register(cmd, "ntdferp")
+	flags.Optional = "det"
 	return cmd
 }
 
@@ -359,12 +359,12 @@ func oneArgWithRemote(cmd *cobra.Command, args []string) error {
 	return cli.ArgsRange(1, 1)(cmd, args)
 }
 
-// connectCertificate parses "[remote:]fingerprint" and returns a client and the fingerprint.
+// connectCertificate parses "[remote:]certificate", and returns a client and the name or fingerprint.
 func connectCertificate(a *cli.App) cli.Connector {
 	return func(cmd *cobra.Command, arg string) (*client.Client, string, error) {
 		c, fingerprint, err := a.Connect(arg)
 		if err == nil && fingerprint == "" {
-			err = api.Errorf(api.BadRequest, "Missing fingerprint").WithHint("usage: %s; see incus config trust list", cmd.UseLine())
+			err = api.Errorf(api.BadRequest, "Missing name or fingerprint").WithHint("usage: %s; see incus config trust list", cmd.UseLine())
 		}
 		return c, fingerprint, err
 	}
@@ -372,13 +372,13 @@ func connectCertificate(a *cli.App) cli.Connector {
 
 func trustRemoveCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:     "remove [<remote>:]<fingerprint>",
+		Use:     "remove [<remote>:]<name|fingerprint>",
 		Aliases: []string{"delete", "rm"},
 		Short:   "Remove a certificate from the trust store",
 		Long: "Remove a certificate from the trust store.\n\n" +
-			"Each member rejects the client as soon as it applies the change, including on open connections. A\n" +
-			"unique prefix of the fingerprint is sufficient.",
-		Example:           "  incus config trust remove 3fe578c8392c",
+			"Each member rejects the client as soon as it applies the change, including on open connections. The\n" +
+			"name or a prefix of the fingerprint is sufficient if it matches only one certificate.",
+		Example:           "  incus config trust remove laptop\n  incus config trust remove 3fe578c8392c",
 		Args:              oneArgWithRemote,
 		ValidArgsFunction: completeFingerprints(a),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -393,7 +393,7 @@ func trustRemoveCommand(a *cli.App) *cobra.Command {
 
 func trustShowCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:               "show [<remote>:]<fingerprint>",
+		Use:               "show [<remote>:]<name|fingerprint>",
 		Short:             "Show a trusted certificate as YAML",
 		Example:           "  incus config trust show 3fe578c8392c",
 		Args:              cli.ArgsRange(1, 1),
@@ -418,7 +418,7 @@ const trustHelp = `### Trust store entry in YAML.
 
 func trustEditCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use:               "edit [<remote>:]<fingerprint>",
+		Use:               "edit [<remote>:]<name|fingerprint>",
 		Short:             "Edit a trusted certificate as YAML",
 		Long:              "Edit a trusted certificate as YAML.\n\nIf stdin is not a terminal, the YAML is read from it.",
 		Example:           "  incus config trust edit 3fe578c8392c < laptop.yaml",

@@ -107,6 +107,9 @@ func TestTrustedCertificatesAreListed(t *testing.T) {
 	if got := s.MustRun(t, "", "config", "trust", "ls"); !strings.HasPrefix(got, "+--------+--------+-------------+--------------+") || !strings.Contains(got, "|  NAME  |  TYPE  | DESCRIPTION | FINGERPRINT  |") {
 		t.Errorf("got\n%s", got)
 	}
+	if got := s.MustRun(t, "", "config", "trust", "list", "-f", "csv"); !strings.HasSuffix(got, ",yes,\"shop\nweb\"\n") {
+		t.Errorf("the default columns: %q", got)
+	}
 	s.MustRun(t, "", "config", "trust", "list", "lap", "type=client")
 	lines := s.Lines()
 	if got := lines[len(lines)-1]; got != "GET /1.0/certificates?filter=name+eq+%28%5Elap%24%7C%5Elap.%2A%29+and+type+eq+client&recursion=1" {
@@ -135,7 +138,7 @@ func TestTrustedCertificateIsShownEditedAndRemoved(t *testing.T) {
 	s.Reply("DELETE /1.0/certificates/"+short, struct{}{})
 	s.MustRun(t, "", "config", "trust", "remove", short)
 	s.MustRun(t, "", "config", "trust", "remove", "local:", short)
-	s.MustFail(t, "Error: Missing fingerprint\nHint: usage: incus config trust remove [<remote>:]<fingerprint> [flags]; see incus config trust list\n", "", "config", "trust", "rm", "local:")
+	s.MustFail(t, "Error: Missing name or fingerprint\nHint: usage: incus config trust remove [<remote>:]<name|fingerprint> [flags]; see incus config trust list\n", "", "config", "trust", "rm", "local:")
 }
 
 func TestCertificateIsAddedFromAFile(t *testing.T) {
