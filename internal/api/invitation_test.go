@@ -36,13 +36,14 @@ func TestInvitationIsSentAsInIncus(t *testing.T) {
 	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "web"}})
 	token, op := b.invitation(`{"name":"laptop","type":"client","restricted":true,"projects":["web"],"token":true}`)
 	_, fingerprint := b.server.cfg.Certificate()
-	if token.ClientName != "laptop" || token.Fingerprint != fingerprint || token.Addresses[0] != "10.0.0.1:8443" || len(token.Secret) != 64 || !token.ExpiresAt.IsZero() {
+	if token.ClientName != "laptop" || token.Fingerprint != fingerprint || token.Addresses[0] != "10.0.0.1:8443" || len(token.Secret) != 64 ||
+		!token.ExpiresAt.Equal(b.clock.Add(24*time.Hour)) {
 		t.Errorf("token %+v", token)
 	}
 	if len(token.Addresses) != 2 {
 		t.Errorf("the token names %v, and any member honours it", token.Addresses)
 	}
-	if _, ok := op.Metadata["expiresAt"]; ok || op.Class != api.OperationClassToken || op.Description != "Executing operation" || op.Status != "Running" || !op.MayCancel {
+	if _, ok := op.Metadata["expiresAt"]; !ok || op.Class != api.OperationClassToken || op.Description != "Executing operation" || op.Status != "Running" || !op.MayCancel {
 		t.Errorf("operation %+v", op)
 	}
 	if op.Resources == nil || len(op.Resources) != 0 {
@@ -63,7 +64,7 @@ func TestInvitationIsSentAsInIncus(t *testing.T) {
 	b.clock = b.clock.Add(time.Hour)
 	wantRefusal(t, b.do(redeemBy(limited, newPair(t, trust.Client).Cert)), 403, api.TokenExpired, "Certificate add token has expired")
 	if w := b.do(redeemBy(token, newPair(t, trust.Client).Cert)); w.Code != http.StatusCreated {
-		t.Errorf("one without an end: %s", w.Body)
+		t.Errorf("one with the default expiry: %s", w.Body)
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/presence"
+	"incusd/internal/cluster/recovery"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/cluster/settings"
 	"incusd/internal/collect"
@@ -396,7 +397,7 @@ func (d *Daemon) buildServices() error {
 	d.buildRollouts()
 	d.backups = backups.New(backups.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
-		Placement: d.placement, Images: d.images,
+		Placement: d.placement, Images: d.images, CarryRevocations: recovery.CarryRevocations,
 		Refills: d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
 	})
 	d.images.UseBackups(d.backups)

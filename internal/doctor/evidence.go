@@ -23,6 +23,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		e.Exclusion = view.Stale.Reason
 	}
 	e.Clustered = view.Cluster().Enabled
+	e.KeyExposedTo = view.Cluster().KeyExposedTo
 	e.Tenants = tenantsOf(view.View)
 	e.SharedVolumes = sharedVolumesOf(view.View)
 	e.Elections = electionsOf(view.View)

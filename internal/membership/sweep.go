@@ -42,6 +42,7 @@ func (t *term) inspect(view *raftstore.View, known firstSeen) (due *state.Leader
 	d := deadlines{now: t.env.Now()}
 	for _, token := range view.Tokens() {
 		d.token(token)
+		d.due = d.due || view.LacksExpiry(token)
 	}
 	for _, w := range view.Warnings() {
 		if w.Status == api.WarningResolved {

@@ -77,7 +77,7 @@ func isParticipating(m *Member) bool { return m.State == MemberActive && m.Fence
 
 // trustsAuthority reports whether a client is an administrator if only the certificate authority vouches for it.
 func (tx *readTx) trustsAuthority() bool {
-	s, ok := configTable.get(tx.Txn, primary, "core.trust_ca_certificates")
+	s, ok := configTable.get(tx.Txn, primary, TrustAuthority)
 	if !ok {
 		return false
 	}

@@ -32,6 +32,8 @@ type BackupRepository struct {
 	Cluster     BackupOutcome     `json:"cluster,omitzero"`
 	Window      BackupWindow      `json:"window,omitzero"`
 	Maintenance BackupMaintenance `json:"maintenance,omitzero"`
+	// Revocations is the Count of the cluster's revocations that the latest backup of the cluster state includes.
+	Revocations uint64 `json:"revocations,omitempty"`
 	// AddedAt tells the backups since the repository was added from earlier ones. It is zero if release 0.5.0 or earlier has added it.
 	AddedAt time.Time `json:"added_at,omitzero"`
 	// DefaultSince is when it became the default repository; zero for the others.

@@ -236,10 +236,12 @@ type BackupRecord struct {
 	Volumes []string `json:"volumes,omitempty"`
 	// Scheduled is set for a backup that no request has begun, and that therefore has no entry in the audit log yet.
 	Scheduled bool `json:"scheduled,omitempty"`
+	// Revocations is as in a BackupRepository.
+	Revocations uint64 `json:"revocations,omitempty"`
 }
 
 func (b *BackupRecord) requires() Feature {
-	return requiredIf(len(b.Volumes) > 0 || b.Scheduled, FeatureBackupOutcomes)
+	return max(requiredIf(len(b.Volumes) > 0 || b.Scheduled, FeatureBackupOutcomes), requiredIf(b.Revocations > 0, FeatureRevocations))
 }
 
 func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
@@ -254,6 +256,9 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 	}
 	if b.Subject == "" {
 		r.Cluster = r.Cluster.after(b.Attempt)
+		if b.Attempt.Failure == "" {
+			r.Revocations = b.Revocations
+		}
 		backupRepositoryTable.put(tx, r)
 		return nil, nil
 	}

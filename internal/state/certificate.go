@@ -58,6 +58,9 @@ func (tx *transaction) trust(c Certificate) error {
 			WithHint("remove certificates that are not used any more")
 	}
 	certificateTable.put(tx, &c)
+	if c.Restricted && tx.trustsAuthority() { // without the entry, the client may have been an administrator
+		tx.countRevocation(true)
+	}
 	tx.emit("certificate-created", source("/1.0/certificates", c.Fingerprint), nil)
 	return nil
 }
@@ -146,6 +149,10 @@ func applyCertificateUpdate(tx *transaction, b *CertificateUpdate) (any, error) 
 		return nil, err
 	}
 	certificateTable.put(tx, &next)
+	if isNarrowed := now.Exceeds(&next); isNarrowed || next.Fingerprint != now.Fingerprint {
+		isByOwner := tx.cmd.Requestor != nil && tx.cmd.Requestor.Username == now.Fingerprint
+		tx.countRevocation(isNarrowed || !now.Restricted || !isByOwner)
+	}
 	tx.emit("certificate-updated", source("/1.0/certificates", next.Fingerprint), nil)
 	return nil, nil
 }
@@ -162,6 +169,7 @@ func applyCertificateRemove(tx *transaction, b *CertificateRemove) (any, error) 
 		return nil, api.Errorf(api.NotFound, "Certificate not found")
 	}
 	certificateTable.drop(tx, c)
+	tx.countRevocation(true)
 	tx.emit("certificate-deleted", source("/1.0/certificates", c.Fingerprint), nil)
 	return nil, nil
 }

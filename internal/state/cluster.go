@@ -35,6 +35,10 @@ type Cluster struct {
 	Endorsements []Endorsement `json:"endorsements,omitempty"`
 	// RotateKey is set when a departed member must lose access to the cluster key. The leader then generates a new one.
 	RotateKey bool `json:"rotate_key,omitempty"`
+	// KeyExposedTo names the latest members that were removed by force since the last rotation of Key. Their disks still have it.
+	// Command version 6 introduced it, and Revocations.
+	KeyExposedTo []string    `json:"key_exposed_to,omitempty"`
+	Revocations  Revocations `json:"revocations,omitzero"`
 	// Restored is true if the cluster was restored from a backup. Command version 3 introduced it.
 	Restored bool `json:"restored,omitempty"`
 	// Gap is that of the latest restore. Command version 5 introduced it.

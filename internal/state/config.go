@@ -82,7 +82,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	if err := checkConfig(b.Set); err != nil {
 		return nil, err
 	}
-	before, hadMesh := tx.counts.configSize, tx.view().HasMesh()
+	before, hadMesh, access := tx.counts.configSize, tx.view().HasMesh(), tx.view().AccessKeys()
 	changed := b.Replace && tx.keepSettings(b.Set)
 	for _, key := range slices.Sorted(maps.Keys(b.Set)) {
 		if tx.setSetting(key, b.Set[key]) {
@@ -103,6 +103,9 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 		if err := tx.switchMesh(); err != nil {
 			return nil, err
 		}
+	}
+	if len(access.RevokedBy(tx.view().AccessKeys())) > 0 {
+		tx.countRevocation(true)
 	}
 	if changed {
 		tx.recordLongestTimeout()

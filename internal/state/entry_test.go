@@ -260,7 +260,7 @@ func samples() []sample {
 		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Settings: &api.BackupRepositoryPut{Description: "S3"}, Expect: "hash", Connection: &api.BackupConnection{URL: "/srv/backups"}, ConfirmKit: true, ExpectConnection: "hash", Paused: new(true), Superseded: true}},
 		{KindBackupRepositoryDelete, 1, BackupRepositoryRef{"offsite", "r1"}},
 		{KindBackupWindow, 1, BackupWindowChange{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Member: "id1", Close: true, Maintenance: &BackupMaintenance{Checks: 1, Damage: "pack 1", Misfits: []BackupMisfit{{"s1", "i1", 1, true}}}}},
-		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}, Volumes: []string{"v1"}, Scheduled: true}},
+		{KindBackupRecord, 1, BackupRecord{BackupRepositoryRef: BackupRepositoryRef{"offsite", "r1"}, Subject: "i1", Member: "id1", Attempt: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}, Volumes: []string{"v1"}, Scheduled: true, Revocations: 1}},
 		{KindBackupCorrect, 1, BackupCorrect{BackupRepositoryRef{"offsite", "r1"}, []BackupCorrection{{Subject: "i1", Expect: "s2", Latest: BackupOutcome{Snapshot: "s1", Time: start, Bytes: 1, IsPublic: true, Defect: "missing"}}}}},
 		{KindBackupRepositoryDefault, 1, BackupRepositoryRef{"offsite", "r1"}},
 		{KindBackupInventory, 1, BackupInventoryUpdate{BackupRepositoryRef{"offsite", "r1"}, []BackupSeriesChange{{"i1", "web", []RecordedBackup{{"s2", 1}}, []string{"s1"}}}, 1, true, true}},
@@ -312,7 +312,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
-	KindBackupRepositoryUpdate: "-connection", KindBackupRecord: "-volumes", KindBackupWindow: "-misfits", KindLineageAdd: "-time"}
+	KindBackupRepositoryUpdate: "-connection", KindBackupRecord: "-revocations", KindBackupWindow: "-misfits", KindLineageAdd: "-time"}
 
 func sampleCommand(t testing.TB, s sample) Command {
 	t.Helper()

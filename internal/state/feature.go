@@ -114,8 +114,11 @@ const (
 	FeatureConfirmedExpiry   Feature = 6 // after a restore or a recovery, a snapshot does not expire before its member confirms the date
 	FeatureCopiedVolumes     Feature = 6 // a copy of an instance gets its own custom volumes, which an older member would share
 	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
+	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
+	FeatureInvitationExpiry  Feature = 6 // a certificate add token without an expiry gets one
 	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
+	FeatureRevocations       Feature = 6 // revocations are counted, so that they are backed up at once
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 )
 

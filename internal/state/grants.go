@@ -49,6 +49,9 @@ func (tx *transaction) moveGrants(project, now string) {
 			next := *c
 			next.Projects = moved(c.Projects, project, now)
 			certificateTable.put(tx, &next)
+			if now == "" {
+				tx.countRevocation(true)
+			}
 		}
 	}
 	for _, t := range tokenTable.list(tx.Txn, primary) {

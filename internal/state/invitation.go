@@ -2,6 +2,7 @@ package state
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -102,6 +103,22 @@ func applyTokenRedeem(tx *transaction, b *TokenRedeem) (any, error) {
 	ended := tx.end(t, TokenUsed, c.Fingerprint)
 	tx.emit("operation-cancelled", source("/1.0/operations", t.Operation), ended) // Incus calls it so
 	return &c, nil
+}
+
+// InvitationExpiry is the key with the lifetime of a certificate add token. A blank value means that tokens never expire.
+const InvitationExpiry = "core.remote_token_expiry"
+
+// invitationGrace is the remaining lifetime of a token that was issued without an expiry. Whoever has it did not expect a deadline.
+const invitationGrace = 7 * 24 * time.Hour
+
+// LacksExpiry reports whether t is a live certificate add token that never expires, although the configuration does not ask for
+// that. The leader's sweep gives it an expiry.
+func (v *View) LacksExpiry(t *Token) bool {
+	if t.Client == nil || t.Ended != "" || !t.ExpiresAt.IsZero() || !v.Has(FeatureInvitationExpiry) {
+		return false
+	}
+	lifetime, isSet := configTable.get(v.txn, primary, InvitationExpiry)
+	return !isSet || strings.TrimSpace(lifetime.Value) != ""
 }
 
 // NoInvitation returns the error for an unknown certificate add token.

@@ -199,6 +199,9 @@ func (tx *transaction) removeAwaited(r *Removed, force bool) error {
 		return api.Errorf(api.InUse, "Member %q has not returned since the restore, and has instances or volumes", r.Name).
 			WithHint("%s. To delete their records instead: incus cluster remove %s --force", ReturnHint(r.Name), r.Name)
 	}
+	if force {
+		tx.exposeKey(r.Name)
+	}
 	tx.stopAwaiting(r)
 	tx.emit("cluster-member-removed", source("/1.0/cluster/members", r.Name), nil)
 	return nil

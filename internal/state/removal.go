@@ -297,6 +297,9 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	if m.Removal != nil {
 		r.Graceful, r.Requestor = !m.Removal.Force, m.Removal.Requestor
 	}
+	if m.Removal != nil && m.Removal.Force {
+		tx.exposeKey(m.Name)
+	}
 	tx.addTombstone(r)
 	tx.revokeUnreachableTokens(m.Address)
 	tx.emit("cluster-member-removed", source("/1.0/cluster/members", m.Name), nil)
@@ -378,6 +381,7 @@ func applyClusterDisable(tx *transaction, b *ClusterDisable) (any, error) {
 	memberTable.put(tx, m)
 	c.Enabled, c.Certificate, c.Key = false, "", ""
 	c.Fingerprint, c.Supplied, c.Endorsements, c.RotateKey = "", false, nil, false
+	c.KeyExposedTo = nil
 	clusterTable.put(tx, &c)
 	tx.emit("cluster-disabled", "/1.0/cluster", nil)
 	return nil, nil

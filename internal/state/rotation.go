@@ -95,7 +95,7 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 		if err := tx.reissueTokens(b); err != nil {
 			return nil, err
 		}
-		c.Endorsements, c.RotateKey = nil, false
+		c.Endorsements, c.RotateKey, c.KeyExposedTo = nil, false, nil
 		if tx.view().HasMesh() {
 			c.MeshEpoch++
 		}
@@ -105,8 +105,25 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 	}
 	c.Certificate, c.Key, c.Fingerprint, c.Supplied = b.Certificate, b.Key, b.Fingerprint, b.Supplied
 	clusterTable.put(tx, &c)
+	if b.Endorsement == "" {
+		tx.countRevocation(true)
+	}
 	tx.emit("cluster-certificate-updated", "/1.0/cluster/certificate", nil)
 	return nil, nil
+}
+
+// maxKeyExposures bounds Cluster.KeyExposedTo.
+const maxKeyExposures = 8
+
+// exposeKey records that a member has left without deleting its copy of the cluster key.
+func (tx *transaction) exposeKey(member string) {
+	c := clusterOf(tx.Txn)
+	if !tx.has(FeatureExposedKey) || slices.Contains(c.KeyExposedTo, member) {
+		return
+	}
+	names := append(slices.Clone(c.KeyExposedTo), member)
+	c.KeyExposedTo = names[max(len(names)-maxKeyExposures, 0):]
+	clusterTable.put(tx, &c)
 }
 
 // endorsed returns links with next at the end, without links that have expired or are too many.

@@ -318,7 +318,7 @@ func (tx *transaction) end(t *Token, how, usedBy string) *Token {
 	return t
 }
 
-// sweepTokens ends expired tokens, releases expired claims, and deletes old tombstones.
+// sweepTokens ends expired tokens, releases expired claims, sets missing expiries, and deletes old tombstones.
 func (tx *transaction) sweepTokens() {
 	for _, t := range tokenTable.list(tx.Txn, "name") {
 		switch {
@@ -327,6 +327,11 @@ func (tx *transaction) sweepTokens() {
 			tx.emit("", "", ended)
 		case t.ClaimedBy != "" && !t.ClaimHolds(tx.now):
 			tx.release(t)
+		case tx.view().LacksExpiry(t):
+			t = t.Clone()
+			t.ExpiresAt = tx.now.Add(invitationGrace)
+			tokenTable.put(tx, t)
+			tx.emit("", "", t)
 		}
 	}
 	for _, t := range tokenTable.list(tx.Txn, "ended") {

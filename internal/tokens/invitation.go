@@ -33,7 +33,7 @@ func (s *Service) Invite(ctx context.Context, inv Invitation, requestor *api.Eve
 	if err != nil {
 		return nil, err
 	}
-	token, err := s.newToken(view, inv.Client, inv.Fingerprint, "core.remote_token_expiry")
+	token, err := s.newToken(view, inv.Client, inv.Fingerprint, state.InvitationExpiry)
 	if err != nil {
 		return nil, err
 	}

@@ -385,3 +385,20 @@ func TestAddTokenExpiresOnEveryMember(t *testing.T) {
 		c.RequireConverged()
 	})
 }
+
+func TestAddTokenWithoutAnExpiryGetsOneUnlessTheConfigurationAsksForNone(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 1)
+		s := c.Servers()[0]
+		fixture.Must(t, fixture.SetConfig(s, "core.remote_token_expiry", " "))
+		token := addToken(t, s)
+		if expiry := s.View().Tokens()[0].ExpiresAt; !expiry.IsZero() {
+			t.Fatalf("it expires at %v", expiry)
+		}
+		fixture.Must(t, fixture.SetConfig(s, "core.remote_token_expiry", ""))
+		c.Eventually("the token has an expiry", func() error {
+			return fixture.CheckEqual(s.View().Tokens()[0].ExpiresAt.IsZero(), false)
+		})
+		fixture.Must(t, newVisitor(t, c).redeem(s, token))
+	})
+}

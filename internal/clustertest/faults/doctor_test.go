@@ -223,3 +223,15 @@ func TestDoctorOfAMemberThatWasRemovedSaysSo(t *testing.T) {
 		requireFindings(gone, "error removed m3")
 	})
 }
+
+func TestDoctorReportsTheKeyOfAForciblyRemovedMemberUntilItIsRotated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, 4)
+		s := c.Servers()[0]
+		c.Servers()[3].Kill()
+		fixture.Must(t, fixture.RemoveMember(c.Context(), s, "m4", true))
+		requireFindings(s, "warning cluster_key_exposed")
+		fixture.Must(t, s.Client().RotateKey(c.Context()))
+		requireFindings(s)
+	})
+}

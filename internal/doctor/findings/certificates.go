@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -52,4 +53,16 @@ func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time
 		d.add(api.SeverityWarning, CertExpires, members,
 			fmt.Sprintf("%s expires on %s, in %s; then %s", what, formatTime(c.NotAfter), formatDuration(c.NotAfter.Sub(now)), effect), next)
 	}
+}
+
+// exposedKey is no error, because an error would stop rollouts, and the remedy needs a visit to every client.
+func (d *diagnosis) exposedKey() {
+	if len(d.KeyExposedTo) == 0 {
+		return
+	}
+	d.add(api.SeverityWarning, KeyExposed, nil,
+		fmt.Sprintf("The forced removal of %s has left the cluster key on disks outside the cluster: whoever has them can "+
+			"impersonate the cluster to its clients", strings.Join(d.KeyExposedTo, ", ")),
+		"run incus cluster rotate-key, and add the clients' remotes again; change the credentials of the backup repositories, "+
+			"which are on those disks too (docs/explanation/security.md)")
 }

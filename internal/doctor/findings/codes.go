@@ -32,6 +32,7 @@ const (
 	CertExpired       Code = "certificate_expired"
 	CertNotYetValid   Code = "certificate_not_yet_valid"
 	CertExpires       Code = "certificate_expires"
+	KeyExposed        Code = "cluster_key_exposed"
 	TooFewVoters      Code = "too_few_voters"
 	NoFaultTolerance  Code = "no_slack"
 	SiteHasQuorum     Code = "site_has_quorum"
@@ -107,7 +108,7 @@ func Codes() []Code {
 		WriteFailed, WriteUnchecked, LinkMTU,
 		Partition, ClockSkew, VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag,
 		CertExpired, CertNotYetValid, CertExpires, TooFewVoters, NoFaultTolerance, Fenced, Copied, SplitBrain, Removed, NotReturned,
-		MemberStranded,
+		MemberStranded, KeyExposed,
 		RemovalStuck, MaintenanceLong, NoneInService, EntityErrored, EntityPending, NoData, UnknownData, VolumeShared,
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,

@@ -625,6 +625,11 @@ var cases = []struct {
 		[]string{"warning certificate_expires m2"}, []string{"The certificate of m2 expires on 2026-12-08 03:00:00 UTC, in 10 days"},
 	},
 	{
+		"a forced removal", 3,
+		func(e *Evidence) { e.KeyExposedTo = []string{"m4"} },
+		[]string{"warning cluster_key_exposed"}, []string{"removal of m4", "incus cluster rotate-key"},
+	},
+	{
 		"a server's certificate has expired", 3,
 		func(e *Evidence) { e.member("m2").Report.Certificates[0].NotAfter = now },
 		[]string{"error certificate_expired m2"}, []string{"its daemon renews it automatically"},

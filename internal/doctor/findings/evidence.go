@@ -27,6 +27,8 @@ type Evidence struct {
 	Tenants      []Tenant
 	Rollout      Rollout
 	Elections    Elections
+	// KeyExposedTo names the forcibly removed members that have the current cluster key.
+	KeyExposedTo []string
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
 	// SharedVolumes has the custom volumes that several instances may write to.

@@ -46,6 +46,8 @@ func (s *Service) backUpState(ctx context.Context, ref state.BackupRepositoryRef
 func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, claim bool, progress func(string)) error {
 	var snapshot restic.Snapshot
 	taken := s.cfg.Now()
+	// The backup is read later, so it includes at least these revocations.
+	record := state.BackupRecord{BackupRepositoryRef: r.Ref(), Revocations: s.cfg.Store.Local().Cluster().Revocations.Count}
 	tags, err := s.historyTags(ctx, r, claim)
 	if err == nil {
 		b := restic.Backup{
@@ -54,7 +56,7 @@ func (s *Service) uploadState(ctx context.Context, r *state.BackupRepository, cl
 		}
 		snapshot, err = s.uploadStream(ctx, r, b, s.cfg.WriteState)
 	}
-	s.record(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref()}, snapshot, taken, err)
+	s.record(ctx, record, snapshot, taken, err)
 	return err
 }
 
@@ -96,7 +98,7 @@ func (s *Service) request(ctx context.Context, address string) error {
 }
 
 // OpenClusterBackup finds a backup of the cluster state in a repository that this server need not know. It returns the repository's
-// ID, and the function that writes the backup.
+// ID, and the function that writes the backup; see dumpState.
 func (s *Service) OpenClusterBackup(
 	ctx context.Context, post api.ClusterBackupPost,
 ) (string, func(context.Context, io.Writer) error, error) {
@@ -121,7 +123,8 @@ func (s *Service) OpenClusterBackup(
 	if later := states[len(states)-1]; later.Defect != "" && later != b {
 		support.Warn(ctx, []string{fmt.Sprintf("the later backup %.8s of the cluster state is %s, and is not used", later.ID, later.Defect)})
 	}
-	return repositoryID, s.dump(b, stateFile), nil
+	write, err := s.dumpState(ctx, b, all)
+	return repositoryID, write, err
 }
 
 // chooseClusterBackup returns the only one of the backups that match a prefix, or without a prefix the default if all are of one cluster.

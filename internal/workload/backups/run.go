@@ -20,6 +20,7 @@ import (
 const (
 	// The cluster state is backed up every stateInterval, and after a batch of other backups, which a pause of batchPause ends.
 	// These backups are at least minStateInterval apart. A batch that does not end is interrupted after maxBatch.
+	// An urgent revocation is backed up regardless of minStateInterval.
 	stateInterval    = 24 * time.Hour
 	minStateInterval = 10 * time.Minute
 	batchPause       = 2 * time.Minute
@@ -32,7 +33,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer jobs.Wait()
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
-	watcher.Go(func() { s.watchDefault(ctx) })
+	watcher.Go(func() { s.watch(ctx) })
 	controller.Loop{Wake: s.wake, Retry: 5 * time.Second}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		pass.RepeatNextMinute(s.cfg.Now())
 		pass.Pause(time.Second) // every recorded backup wakes the loop
@@ -60,13 +61,15 @@ func (s *Service) Run(ctx context.Context) {
 	})
 }
 
-// watchDefault wakes Run whenever the default repository changes, whichever member has served that request, until ctx ends.
-func (s *Service) watchDefault(ctx context.Context) {
+// watch wakes Run whenever the default repository changes or access is revoked, whichever member has served that request, until
+// ctx ends.
+func (s *Service) watch(ctx context.Context) {
 	version := func(view *state.View) string {
+		revoked := view.Cluster().Revocations.Urgent
 		if r, ok := view.DefaultBackupRepository(); ok {
-			return fmt.Sprint(r.ID, r.DefaultSince, r.Inventoried, r.Paused)
+			return fmt.Sprint(revoked, r.ID, r.DefaultSince, r.Inventoried, r.Paused)
 		}
-		return ""
+		return fmt.Sprint(revoked)
 	}
 	for ctx.Err() == nil {
 		seen := version(s.cfg.Store.Local().View)
@@ -165,13 +168,14 @@ func (s *Service) backUpOnSchedule(ctx context.Context, r *state.BackupRepositor
 	return err
 }
 
-// want starts work on a repository as a whole, unless it is running. A change of the settings or the connection ends a backoff.
+// want starts work on a repository as a whole, unless it is running. A change of the settings, of the connection or of one of
+// the causes ends a backoff.
 func want(
 	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, r *state.BackupRepository, kind string,
-	work func(context.Context, state.BackupRepositoryRef, func(string)) error,
+	work func(context.Context, state.BackupRepositoryRef, func(string)) error, causes ...any,
 ) {
 	job := controller.Job{Kind: kind, ID: r.Name}
-	version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment)
+	version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment, causes)
 	jobs.Want(ctx, pass, job, version, func(ctx context.Context) (time.Time, error) {
 		err := work(ctx, r.Ref(), ignoreProgress)
 		if err == nil {
@@ -193,7 +197,7 @@ func (s *Service) coordinate(
 		want(ctx, pass, jobs, r, "list the repository", s.takeInventory)
 	}
 	if !r.Paused && isStateDue(view, r, now) {
-		want(ctx, pass, jobs, r, "back up the cluster state", s.backUpState)
+		want(ctx, pass, jobs, r, "back up the cluster state", s.backUpState, view.Cluster().Revocations.Urgent)
 	}
 	if !r.Paused && isDue(setting(r, schema.RepositoryMaintenance), r.ID, r.Maintenance.LastRun, now) {
 		want(ctx, pass, jobs, r, "maintain the repository", s.maintain)
@@ -204,6 +208,9 @@ func (s *Service) coordinate(
 func isStateDue(view *state.View, r *state.BackupRepository, now time.Time) bool {
 	age := now.Sub(r.Cluster.Time).Abs() // a wrong clock may have written a time in the future
 	if age >= stateInterval || r.Cluster.Failure+r.Cluster.Defect != "" {
+		return true
+	}
+	if revoked := view.Cluster().Revocations; r.Revocations < revoked.Urgent || r.Revocations < revoked.Count && age >= minStateInterval {
 		return true
 	}
 	var latest time.Time

@@ -73,6 +73,8 @@ type Config struct {
 	Peer      peer.Transports
 	// WriteState writes a backup of the cluster state.
 	WriteState func(ctx context.Context, w io.Writer) error
+	// CarryRevocations removes the access from a backup of the cluster state that a later one no longer grants, and names who loses it.
+	CarryRevocations func(backup []byte, later io.Reader) ([]byte, []string, error)
 	// ClockAgrees reports whether the other members confirm this member's clock.
 	ClockAgrees func(ctx context.Context) bool
 	// Dial connects to a repository's ping.url.
