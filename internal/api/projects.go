@@ -55,7 +55,15 @@ func (s *Server) projectPut(c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	return empty, s.cfg.Entities.UpdateProject(c.Context(), c.name("name"), next, c.caller.requestor())
+	name := c.name("name")
+	wasClosed := s.cfg.Store.Local().IsClosed(name)
+	if err := s.cfg.Entities.UpdateProject(c.Context(), name, next, c.caller.requestor()); err != nil {
+		return reply{}, err
+	}
+	if view := s.cfg.Store.Local(); view.IsClosed(name) == wasClosed || len(view.Instances(name)) == 0 {
+		return empty, nil
+	}
+	return empty, s.cfg.ACLs.Enforce(c.Context())
 }
 
 // projectPost renames a project: POST /1.0/projects/NAME.

@@ -17,7 +17,7 @@ func withTenant(t *testing.T) *fixture {
 	b := newFixture(t)
 	b.send("POST", "/1.0/storage-pools", `{"name":"local","driver":"dir"}`, http.StatusCreated)
 	b.send("POST", "/1.0/networks", `{"name":"br0","type":"bridge","config":{"ipv4.address":"10.77.0.1/24"}}`, http.StatusCreated)
-	b.send("POST", "/1.0/projects", `{"name":"red","config":{"restricted":"true"}}`, http.StatusCreated)
+	b.send("POST", "/1.0/projects", `{"name":"red","config":{"restricted":"true","restricted.networks.filtering":"false"}}`, http.StatusCreated)
 	b.mustPropose(state.KindInstanceCreate, state.InstanceCreate{Instance: state.Instance{
 		ID: "id-web", Project: "red", Name: "web", MemberID: b.store.id, Architecture: "x86_64", Profiles: []string{defaultName},
 		Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/", "pool": "local"}},

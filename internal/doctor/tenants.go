@@ -14,7 +14,7 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 			continue
 		}
 		t := findings.Tenant{Project: p.Name, Foreign: view.ForeignAttachments(p.Name), Exposed: map[string][]string{}}
-		isFiltered := view.FiltersAddresses(p.Name)
+		isFiltered, _ := api.ParseBool(p.Config[state.FilteringKey]) // without the key, other NICs than those of bridges are possible
 		if p.Config["restricted.devices.proxy"] == "allow" {
 			t.Bypass = "restricted.devices.proxy"
 		} else if p.Config["restricted.devices.nic"] == "allow" && !isFiltered {
@@ -29,12 +29,42 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 			for _, acl := range policy.ACLs {
 				t.Exposed[acl.Name] = exposedAddresses(view, acl)
 			}
+			if view.IsClosed(p.Name) {
+				continue
+			}
 			routed := !e.IsIsolated() && isRouted(e) && policy.AllowsEgress()
 			t.Networks = append(t.Networks, findings.TenantNetwork{Name: e.Name, Routed: routed, Filtered: policy.Filters()})
 		}
 		tenants = append(tenants, t)
 	}
 	return tenants
+}
+
+// openProjectsOf returns the restricted projects whose keys open a network, or permit forged addresses.
+func openProjectsOf(view *state.View) (open []findings.OpenProject) {
+	const accessKey = "restricted.networks.access"
+	listings := map[string]int{}
+	for _, p := range view.Projects() {
+		for _, name := range api.ParseList(p.Config[accessKey]) {
+			listings[name]++
+		}
+	}
+	for _, p := range view.Projects() {
+		if !view.IsRestricted(p.Name) || p.Config["restricted.devices.nic"] == "block" {
+			continue
+		}
+		o := findings.OpenProject{Project: p.Name, Unfiltered: p.Config[state.FilteringKey] != "" && !view.FiltersAddresses(p.Name)}
+		for _, name := range api.ParseList(p.Config[accessKey]) {
+			e, ok := view.Network(view.Owner(p.Name, state.ProjectFeatureNetworks), name)
+			if ok && (!e.IsIsolated() || listings[name] > 1) {
+				o.Networks = append(o.Networks, name)
+			}
+		}
+		if o.Unfiltered || len(o.Networks) > 0 {
+			open = append(open, o)
+		}
+	}
+	return open
 }
 
 // isRouted reports whether the hosts route between a network and others, in any IP version.

@@ -15,6 +15,8 @@ type ACLPolicy struct {
 	ACLs []*ACL
 	// Ingress and Egress apply to the packets that no rule matches.
 	Ingress, Egress ACLDefault
+	// Project is the project of a confined NIC; see IsClosed.
+	Project string
 }
 
 // An ACLDefault is the treatment of the packets of one direction that no rule matches.
@@ -24,7 +26,7 @@ type ACLDefault struct {
 	Logged bool
 }
 
-// Filters reports whether the policy is to be enforced. Defaults without an ACL have no effect.
+// Filters reports whether the policy has ACLs to enforce. Defaults without an ACL have no effect.
 func (p ACLPolicy) Filters() bool { return p.Ingress.Action != "" }
 
 // AllowsEgress reports whether the NIC can open any connection.
@@ -47,9 +49,10 @@ func (v *View) ACLPolicyOf(project string, device map[string]string) (ACLPolicy,
 	if err != nil {
 		return ACLPolicy{Ingress: ACLDefault{Action: aclrule.Drop}, Egress: ACLDefault{Action: aclrule.Drop}}, err
 	}
+	confinedTo := keyIf(bridge != nil && v.IsClosed(project), project)
 	acls := append(own, inherited...)
 	if len(acls) == 0 {
-		return ACLPolicy{}, nil
+		return ACLPolicy{Project: confinedTo}, nil
 	}
 	slices.SortFunc(acls, func(a, b *ACL) int { return strings.Compare(a.Name, b.Name) })
 	defaultOf := func(direction aclrule.Direction) ACLDefault {
@@ -57,7 +60,9 @@ func (v *View) ACLPolicyOf(project string, device map[string]string) (ACLPolicy,
 		isLogged, _ := api.ParseBool(cmp.Or(device[logged], bridge.Config[logged]))
 		return ACLDefault{Action: cmp.Or(device[action], bridge.Config[action], aclrule.Reject), Logged: isLogged}
 	}
-	return ACLPolicy{ACLs: slices.Compact(acls), Ingress: defaultOf(aclrule.Ingress), Egress: defaultOf(aclrule.Egress)}, nil
+	return ACLPolicy{
+		ACLs: slices.Compact(acls), Ingress: defaultOf(aclrule.Ingress), Egress: defaultOf(aclrule.Egress), Project: confinedTo,
+	}, nil
 }
 
 func aclDefaultKeys(direction aclrule.Direction) (action, logged string) {

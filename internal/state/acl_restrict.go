@@ -49,13 +49,14 @@ func (tx *readTx) nicViolations(p *Project, h inventory) []violation {
 	check := func(kind string, owner *Profile) {
 		for _, name := range slices.Sorted(maps.Keys(owner.Devices)) {
 			device := owner.Devices[name]
-			if why := cmp.Or(p.aclRestriction(device), tx.filteringRestriction(p, device)); why != nil && device["type"] == "nic" {
+			why := cmp.Or(p.aclRestriction(device), tx.filteringRestriction(p, device), tx.confinementRestriction(p, device))
+			if why != nil && device["type"] == "nic" {
 				err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, owner.Name, p.Name, why.Message).
 					WithHint("%s", why.Hint)
 				out = append(out, violation{
 					what: strings.Join([]string{"nic", kind, owner.Name, name, why.Message, hashOf(device)}, separator), err: err,
 					ruleErr: forbidden("Conflict detected when changing the restrictions of project %q: %s", p.Name, err.Message).
-						WithHint("change that device first"),
+						WithHint("change that device first: %s", why.Hint),
 				})
 			}
 		}

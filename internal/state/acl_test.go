@@ -225,7 +225,7 @@ func TestMandatoryFiltersCannotBeAvoided(t *testing.T) {
 	if nic := nicOf(); !w.s.View().HasAddressFilters("red", nic) || w.s.View().HasAddressFilters("default", nic) {
 		t.Error("the filters do not follow the project")
 	}
-	w.must(KindProjectUpdate, w.projectUpdate("red", FilteringKey+"="))
+	w.must(KindProjectUpdate, w.projectUpdate("red", FilteringKey+"=false"))
 	w.must(KindProfileCreate, profileWithNIC("red", "p", "ipv4.routes=10.0.0.0/24"))
 	w.rejectedWith("Conflict detected", KindProjectUpdate, w.projectUpdate("red", FilteringKey+"=true"))
 }

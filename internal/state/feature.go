@@ -110,6 +110,7 @@ const (
 // Features of command version 6. It is unreleased, so new features belong here.
 const (
 	FeatureBackupInventory   Feature = 6 // the ID of every backup is recorded, also after a move of its subject
+	FeatureClosedProjects    Feature = 6 // by default, the NICs of a restricted project are confined, and their addresses filtered
 	FeatureConditionalDelete Feature = 6 // EntityDelete.Expect
 	FeatureConfirmedExpiry   Feature = 6 // after a restore or a recovery, a snapshot does not expire before its member confirms the date
 	FeatureCopiedVolumes     Feature = 6 // a copy of an instance gets its own custom volumes, which an older member would share

@@ -45,8 +45,8 @@ func TestTargetOfAForwardStaysReservedForItsProject(t *testing.T) {
 		atTarget := func(project string, n int) InstanceCreate {
 			return inProject(project, onBridge(n, "id1", "ipv4.address=10.0.0.9"))
 		}
-		w.restrictedProject("red")
-		w.restrictedProject("blue")
+		w.restrictedProject("red", FilteringKey+"=false")
+		w.restrictedProject("blue", FilteringKey+"=false")
 		w.must(KindInstanceCreate, atTarget("blue", 1))
 		w.forward(member, "192.0.2.1", "tcp 80 10.0.0.9")
 		w.must(KindInstanceDelete, InstanceDelete{ID: "i1"})

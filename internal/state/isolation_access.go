@@ -7,8 +7,8 @@ import (
 	"incusd/api"
 )
 
-// A restricted project without restricted.networks.access may use every network. But an isolated network that other projects name
-// in that key is foreign to it: the project keeps the NICs that it has there, and cannot add any.
+// A restricted project without restricted.networks.access may use every bridge; see IsClosed. But an isolated network that other
+// projects name in that key is foreign to it: the project keeps the NICs that it has there, and cannot add any.
 
 // isForeign reports whether a network is isolated, and was given to other projects but not to the restricted project p.
 func (tx *readTx) isForeign(network *Entity, p *Project) bool {

@@ -208,7 +208,7 @@ func TestRestrictedProfiles(t *testing.T) {
 		"parent":                      {device: words{"type": "nic", "nictype": "bridged", "parent": "eth0"}, want: "Only managed network devices are allowed"},
 		"parent, allowed":             {rules: words{restrictedNIC: "allow"}, device: words{"type": "nic", "nictype": "bridged", "parent": "eth0"}},
 		"route":                       {device: words{"type": "nic", "network": "br1", "ipv4.routes": "1.1.1.1/32"}, want: "Routes to network devices are forbidden"},
-		"route, allowed":              {rules: words{restrictedNIC: "allow"}, device: words{"type": "nic", "network": "br1", "ipv6.routes": "fd00::/64"}},
+		"route, allowed":              {rules: words{restrictedNIC: "allow", FilteringKey: "false"}, device: words{"type": "nic", "network": "br1", "ipv6.routes": "fd00::/64"}},
 		"no networks":                 {rules: words{restrictedNIC: "block"}, device: words{"type": "nic", "network": "br1"}, want: "Network devices are forbidden"},
 		"gpu":                         {device: words{"type": "gpu"}, want: "GPU devices are forbidden"},
 		"gpu, allowed":                {rules: words{"restricted.devices.gpu": "allow"}, device: words{"type": "gpu"}},

@@ -6,26 +6,32 @@ import (
 	"incusd/api"
 )
 
-// FilteringKey is the restriction that makes the MAC and IP filters mandatory on all NICs of a project.
+// FilteringKey is the restriction that makes the MAC and IP filters mandatory on all NICs of a project. While it is unset, they
+// are mandatory on the managed bridges, and the other restrictions decide about the NICs that cannot be filtered.
 const FilteringKey = "restricted.networks.filtering"
 
 // filterKeys are the options of a NIC that FilteringKey sets.
 var filterKeys = []string{"security.mac_filtering", "security.ipv4_filtering", "security.ipv6_filtering"}
 
-func (p *Project) filtersAddresses() bool {
+func (tx *readTx) filtersAddresses(p *Project) bool {
 	on, _ := api.ParseBool(p.Config[FilteringKey])
-	return on && p.restricted()
+	return p.restricted() && (on || p.Config[FilteringKey] == "" && tx.has(FeatureClosedProjects))
+}
+
+// filtersNIC reports whether the filters are mandatory on a device of a project.
+func (tx *readTx) filtersNIC(p *Project, device map[string]string) bool {
+	return tx.filtersAddresses(p) && (p.Config[FilteringKey] != "" || bridgeOf(tx.Txn, p.Name, device) != nil)
 }
 
 // FiltersAddresses reports whether FilteringKey is in force in a project.
 func (v *View) FiltersAddresses(project string) bool {
 	p, ok := v.Project(project)
-	return ok && p.filtersAddresses()
+	return ok && p.restricted() && v.read().filtersAddresses(p)
 }
 
 // EffectiveNIC returns the options of a NIC with the filters that its project makes mandatory. It does not change device.
 func (v *View) EffectiveNIC(project string, device map[string]string) map[string]string {
-	if !v.FiltersAddresses(project) {
+	if p, ok := v.Project(project); !ok || !p.restricted() || !v.read().filtersNIC(p, device) {
 		return device
 	}
 	device = maps.Clone(device)
@@ -45,12 +51,13 @@ func (v *View) HasAddressFilters(project string, device map[string]string) bool 
 
 // filteringRestriction returns why a NIC would escape the mandatory filters of its project; nil if it would not.
 func (tx *readTx) filteringRestriction(p *Project, device map[string]string) *api.Error {
-	if !p.filtersAddresses() {
+	if !tx.filtersNIC(p, device) {
 		return nil
 	}
 	why := func(format string, args ...any) *api.Error {
 		return forbidden(format, args...).
-			WithHint("%s of project %q confines each NIC to the addresses that it is assigned", FilteringKey, p.Name)
+			WithHint("each NIC of project %q may use only the addresses that it is assigned, unless an administrator sets %s=false",
+				p.Name, FilteringKey)
 	}
 	for _, key := range filterKeys {
 		if on, isSet := api.ParseBool(device[key]); isSet && !on {
@@ -59,7 +66,7 @@ func (tx *readTx) filteringRestriction(p *Project, device map[string]string) *ap
 	}
 	bridge := bridgeOf(tx.Txn, p.Name, device)
 	switch {
-	case bridge == nil || device["network"] == "":
+	case bridge == nil || device["network"] == "" && p.Config[FilteringKey] != "":
 		return why("Only network devices whose network is a managed bridge or overlay are allowed")
 	case device["ipv4.routes"]+device["ipv6.routes"] != "":
 		return why("Routes to network devices are forbidden")

@@ -115,7 +115,7 @@ func (tx *readTx) checkLeasesOf(instances ...*Instance) error {
 	checked := map[string]bool{}
 	for _, i := range instances {
 		p, ok := projectOf(tx.Txn, i.Project)
-		if !ok || !p.filtersAddresses() {
+		if !ok || !tx.filtersAddresses(p) {
 			continue
 		}
 		for _, bridge := range tx.gainedBridges(i, attachedBridges) {

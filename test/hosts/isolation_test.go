@@ -24,7 +24,8 @@ func TestIsolatedNetworksAndMandatoryFiltersSeparateTenants(t *testing.T) {
 	one.sh(`incus network set br0 ipv4.address=10.9.0.1/25 ipv6.nat=true
 		incus network create blue bridge.mode=overlay ipv4.address=10.9.0.129/25 ipv4.nat=true ipv6.address=fd43::1/64
 		incus network set blue ipv4.dhcp.ranges=10.9.0.200-10.9.0.220
-		incus project set default restricted=true restricted.cluster.target=allow
+		incus project set default restricted=true restricted.cluster.target=allow \
+			restricted.networks.access=br0,blue restricted.networks.filtering=false
 		incus launch tiny red -n br0 --target server1; incus launch tiny blue -n blue --target server2`, "")
 	red, blue := one.serveWeb("red"), two.serveWeb("blue")
 	blue6 := one.sh("incus network list-leases blue -f csv | grep ^blue, | grep -o 'fd43[^,]*'", "^fd43::")

@@ -56,7 +56,8 @@ func TestProjectWithFiltersCannotTakeAllLeasesOfABridge(t *testing.T) {
 	h := withContainers(t)
 	h.sh(`incus network set br0 ipv4.dhcp.ranges=10.9.0.10-10.9.0.21 ipv6.address=fd42::1/64
 		incus project create blue -c features.images=false -c features.profiles=false
-		incus project set default restricted=true; incus launch tiny red -n br0`, "")
+		incus project set default restricted=true restricted.networks.access=br0 restricted.networks.filtering=false
+		incus launch tiny red -n br0`, "")
 	h.addressOf("red")
 	mac, err := net.ParseMAC(h.sh("incus config get red volatile.eth0.hwaddr", ":"))
 	h.must(err)
@@ -81,10 +82,10 @@ func TestProjectWithFiltersCannotTakeAllLeasesOfABridge(t *testing.T) {
 		})
 	}
 
-	// Without the key, one container takes every address. With it, the container keeps one.
+	// Without filters, one container takes every address. With them, the container keeps one.
 	requestAll(1, own, 0)
 	requireLeases("10.9.0.", 12)
-	h.sh("incus project set default restricted.networks.filtering=true", "")
+	h.sh("incus project unset default restricted.networks.filtering", "")
 	requireLeases("10.9.0.", 1)
 	h.sh("incus restart --force red", "")
 	address := h.addressOf("red")

@@ -193,6 +193,8 @@ func configured(value any) any {
 	case map[string]any:
 		delete(v, "used_by")
 		delete(v, "locations")
+		delete(v, "restricted.networks.access") // format 6 writes these two
+		delete(v, "restricted.networks.filtering")
 		for key := range v {
 			v[key] = configured(v[key])
 		}

@@ -386,3 +386,20 @@ func TestImportRefusesAnInstanceWhoseSharedProfileHasChanged(t *testing.T) {
 		t.Errorf("the import: %v", err)
 	}
 }
+
+func TestClosedProjectIsNotImportedIntoAClusterThatWouldOpenIt(t *testing.T) {
+	const conflict = "neither close its network"
+	closed := config{"restricted": "true", "features.profiles": "true"}
+	open := config{"restricted": "true", "features.profiles": "true", networksKey: "br0", state.FilteringKey: "false"}
+	for _, c := range []struct {
+		version int
+		keys    config
+		refused bool
+	}{{5, closed, true}, {5, open, false}, {6, closed, false}} {
+		server := newWorld(t, "own")
+		server.project("shop", c.keys)
+		if got := summary(planFor(server.inventory(), newWorldAt(t, "theirs", c.version), Request{})); strings.Contains(got, conflict) != c.refused {
+			t.Errorf("format %d, keys %v:\n%s", c.version, c.keys, got)
+		}
+	}
+}

@@ -46,6 +46,9 @@ func (p *planner) importProjects() {
 		case p.failed[r.String()]:
 		case exists:
 			p.describeMerged(r, &row, theirs)
+		case p.cluster.WouldOpen(&row):
+			p.conflict(r, api.Errorf(api.UpgradeUnfinished, "the cluster would neither close its network nor filter its addresses").
+				WithHint("finish the cluster's upgrade first, or set the project's %s and %s", networksKey, state.FilteringKey))
 		default:
 			if row.Name != own.Name {
 				p.describe(r, "is imported as %q", row.Name)

@@ -26,10 +26,12 @@ type world struct {
 	tolerant bool
 }
 
-func newWorld(t *testing.T, member string) *world {
+func newWorld(t *testing.T, member string) *world { return newWorldAt(t, member, state.CommandVersion) }
+
+func newWorldAt(t *testing.T, member string, version int) *world {
 	w := &world{t: t, store: state.New(), member: member}
 	w.do(state.KindClusterInit, state.ClusterInit{ClusterID: "cluster-" + member, Member: state.Member{
-		ID: member, Name: state.Standalone, Certificate: "pem", Fingerprint: "fp-" + member, CommandVersion: state.CommandVersion,
+		ID: member, Name: state.Standalone, Certificate: "pem", Fingerprint: "fp-" + member, CommandVersion: version,
 	}})
 	return w
 }

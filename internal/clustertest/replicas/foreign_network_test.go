@@ -6,6 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
+	hostnetwork "incusd/internal/host/network"
 )
 
 func TestFailoverKeepsAnAttachmentToAForeignNetwork(t *testing.T) {
@@ -28,6 +29,11 @@ func TestFailoverKeepsAnAttachmentToAForeignNetwork(t *testing.T) {
 		c.within(time.Minute, "the holder runs web", func() bool { return c.status(c.holder, row.ID) == api.Running })
 		if got := c.holder.View().ForeignAttachments("red"); len(got["bluenet"]) != 1 {
 			t.Errorf("the attachments are %v", got)
+		}
+		desired := c.holder.Hardware.ACLs.Desired()
+		nic := desired.Networks["bluenet"].NICs[hostnetwork.NICKey{Container: row.ID, Device: "eth0"}]
+		if nic.Policy.Project != "red" || len(desired.MemberRules) == 0 {
+			t.Errorf("the holder does not confine the NIC: %+v", desired)
 		}
 	})
 }

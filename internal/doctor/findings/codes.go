@@ -69,6 +69,7 @@ const (
 	GroupSharesMember Code = "group_shares_member"
 
 	ProjectsConnected Code = "projects_connected"
+	ProjectOpen       Code = "project_open"
 	ForeignNetwork    Code = "foreign_network"
 	LANExposed        Code = "lan_exposed"
 
@@ -115,7 +116,7 @@ func Codes() []Code {
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
 		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
-		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush,
+		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
 	}
 }

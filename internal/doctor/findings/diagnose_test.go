@@ -929,6 +929,13 @@ var cases = []struct {
 		[]string{"warning lan_exposed"}, []string{"2001:db8::4", "acl rule add rednet"},
 	},
 	{
+		"a project that an upgrade has kept open", 3,
+		func(e *Evidence) {
+			e.OpenProjects = []OpenProject{{Project: "red", Networks: []string{"br0"}, Unfiltered: true}}
+		},
+		[]string{"notice project_open"}, []string{"br0", "unset red restricted.networks.access", "unset red restricted.networks.filtering"},
+	},
+	{
 		"tenants on one network", 3,
 		func(e *Evidence) {
 			shared := []TenantNetwork{{Name: "br0"}}

@@ -25,6 +25,7 @@ type Evidence struct {
 	Entities     []Entity
 	Awaited      []Awaited
 	Tenants      []Tenant
+	OpenProjects []OpenProject
 	Rollout      Rollout
 	Elections    Elections
 	// KeyExposedTo names the forcibly removed members that have the current cluster key.

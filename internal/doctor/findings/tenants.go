@@ -31,10 +31,39 @@ type TenantNetwork struct {
 	Filtered bool
 }
 
+// An OpenProject is a restricted project whose keys weaken the defaults for its networks.
+type OpenProject struct {
+	Project string
+	// Networks has the networks in restricted.networks.access that are not isolated, or that other projects list too.
+	Networks []string
+	// Unfiltered is true if its containers can send from any address.
+	Unfiltered bool
+}
+
 func (d *diagnosis) tenants() {
+	d.openProjects()
 	d.foreignNetworks()
 	d.exposedLANs()
 	d.connectedTenants()
+}
+
+// openProjects reports notices, because an administrator may have chosen these keys. The upgrade to store format 6 sets them too.
+func (d *diagnosis) openProjects() {
+	for _, p := range d.OpenProjects {
+		var effects, commands []string
+		add := func(key, effect string) {
+			effects = append(effects, effect)
+			commands = append(commands, fmt.Sprintf("`incus project unset %s %s`", p.Project, key))
+		}
+		if len(p.Networks) > 0 {
+			add("restricted.networks.access", "may reach the hosts or other projects on "+firstNames(p.Networks))
+		}
+		if p.Unfiltered {
+			add("restricted.networks.filtering", "can take the addresses of others")
+		}
+		d.add(api.SeverityNotice, ProjectOpen, nil, fmt.Sprintf("The restricted project %s %s", p.Project, strings.Join(effects, ", and ")),
+			"unless the project needs that, run "+strings.Join(commands, " and "))
+	}
 }
 
 // exposedLANs reports the subnets that members have gained since a team was created.
@@ -93,7 +122,7 @@ func (d *diagnosis) connectedTenants() {
 	for _, name := range slices.Sorted(maps.Keys(users)) {
 		if len(users[name]) > 1 {
 			report(fmt.Sprintf("The restricted projects %s can reach each other on the network %s", firstNames(users[name]), name),
-				"give each a network of its own with `incus project set PROJECT restricted.networks.access=NETWORK`, "+
+				"close each with `incus project unset PROJECT restricted.networks.access`, list a network of its own in that key, "+
 					"or set security.acls on the network")
 		}
 	}

@@ -25,6 +25,8 @@ type ACLs struct {
 	AddressSets map[string][]string
 	// Networks has this host's managed bridges, by name.
 	Networks map[string]ACLNetwork
+	// MemberRules are the nftables rules that drop the forwarded packets of confined NICs for the members' hosts.
+	MemberRules []string
 }
 
 // An ACL has the rules of both directions. Ingress is towards the container.
@@ -36,6 +38,8 @@ type ACLNetwork struct {
 	Config map[string]string
 	// Filtered is true if the network, or one of its NICs on any member, has an ACL.
 	Filtered bool
+	// Confining is true if one of the NICs is confined.
+	Confining bool
 	// Policy applies to a plugged NIC that is not in NICs and has no policy of its own.
 	Policy Policy
 	// Hosts has the addresses of the members' own interfaces on an overlay.
@@ -63,6 +67,8 @@ type Policy struct {
 	Ingress, Egress Default
 	// Fault, if set, says why the policy drops everything.
 	Fault string `json:",omitempty"`
+	// Project, if set, confines the NIC: it can open connections only to the NICs with the same Project, and to the outside.
+	Project string `json:",omitempty"`
 }
 
 // A Default is the treatment of the packets of one direction that no rule matches.
@@ -71,7 +77,7 @@ type Default struct {
 	Logged bool
 }
 
-// Filters reports whether the policy is to be enforced.
+// Filters reports whether the policy has ACLs to enforce.
 func (p Policy) Filters() bool { return p.Ingress.Action != "" }
 
 // aclState is the desired and the installed state of the ACLs. Its lock is taken after that of a container's NICs, and only
@@ -132,16 +138,31 @@ func (a *aclState) isOutdated() bool {
 	return a.installed == nil || !reflect.DeepEqual(a.installed.ports, a.desired.ports(a.nics))
 }
 
-// filtered returns the sorted names of the bridges on which ACLs are enforced. A hot-plugged NIC may be the first with one.
+// filtered returns the sorted names of the bridges that have ACLs or confined NICs.
 func (d *ACLs) filtered(nics map[string]NIC) []string {
+	return d.bridgesWhere(nics, func(n ACLNetwork) bool { return n.Filtered || n.Confining }, Policy.hasRules)
+}
+
+// withACLs returns the sorted names of the bridges on which ACLs are enforced.
+func (d *ACLs) withACLs(nics map[string]NIC) []string {
+	return d.bridgesWhere(nics, func(n ACLNetwork) bool { return n.Filtered }, Policy.Filters)
+}
+
+// covers reports whether a NIC needs rules, given the result of withACLs. The neighbors of a confined NIC need none.
+func (d *ACLs) covers(withACLs []string, n NIC) bool {
+	return d.policyOf(n).hasRules() || slices.Contains(withACLs, n.Parent)
+}
+
+// bridgesWhere selects bridges by their desired state or by their plugged NICs, since that state lacks a NIC that is being hot-plugged.
+func (d *ACLs) bridgesWhere(nics map[string]NIC, byNetwork func(ACLNetwork) bool, byPolicy func(Policy) bool) []string {
 	names := map[string]bool{}
 	for name, n := range d.Networks {
-		if n.Filtered {
+		if byNetwork(n) {
 			names[name] = true
 		}
 	}
 	for _, n := range nics {
-		if d.policyOf(n).Filters() {
+		if byPolicy(d.policyOf(n)) {
 			names[n.Parent] = true
 		}
 	}
@@ -153,7 +174,7 @@ func (d *ACLs) policyOf(n NIC) Policy {
 	if known, ok := bridge.NICs[NICKey{n.Container, n.Device}]; ok {
 		return known.Policy
 	}
-	if n.Settings.Policy.Filters() {
+	if n.Settings.Policy.hasRules() {
 		return n.Settings.Policy
 	}
 	return bridge.Policy
@@ -334,7 +355,7 @@ func (m *Manager) ACLProblems() (unresolved []string, err error) {
 	return unresolved, a.err
 }
 
-// FilteredBridges returns the sorted names of the bridges on which ACLs are enforced.
+// FilteredBridges returns the sorted names of the bridges that have ACLs or confined NICs.
 func (m *Manager) FilteredBridges() []string {
 	a := &m.acls
 	a.Lock()

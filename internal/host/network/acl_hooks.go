@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"incusd/api"
@@ -39,9 +40,16 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...stri
 		}
 	}
 	ports := collect.Map(slices.Sorted(maps.Keys(r.ports.plugged)), func(hostName string) aclPort { return r.ports.plugged[hostName] })
-	r.addHooks()
-	r.addDispatch(aclrule.Egress, ports)
-	r.addDispatch(aclrule.Ingress, ports)
+	r.addHooks(desired.withACLs(nics))
+	for _, direction := range []aclrule.Direction{aclrule.Egress, aclrule.Ingress} {
+		r.addDispatch(string(direction), direction, ports, func(p aclPort) string {
+			if !p.policy.Filters() {
+				return "accept"
+			}
+			return "goto " + r.policyChain(r.inet, p.bridge, p.policy, direction)
+		})
+	}
+	r.addConfinement(ports)
 	r.addSharedPortChains()
 	routed := collect.Filter(ports, func(p aclPort) bool { return len(p.routes) > 0 })
 	for _, p := range ports {
@@ -59,7 +67,7 @@ func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
 }
 
 // addHooks adds the base chains of the inet table. Egress and ingress have separate ones, so that both must accept a packet.
-func (r *aclRuleset) addHooks() {
+func (r *aclRuleset) addHooks(withACLs []string) {
 	var quoted, trusted []string
 	var subnets, overlays []netip.Prefix
 	var dns, spoofed, transit, keepSource, notFromNIC, notToNIC []string
@@ -110,8 +118,11 @@ func (r *aclRuleset) addHooks() {
 	r.addChain(r.inet, "forward.egress", "type filter hook forward priority -6",
 		slices.Concat([]string{established, "jump link"}, inTransit, spoofed, []string{"goto egress"})...)
 	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5", established, "jump link", "goto ingress")
-	r.addChain(r.inet, "input", "type filter hook input priority -5",
-		slices.Concat([]string{established}, notFromNIC, []string{"jump link", "iifname " + bridges + " jump services", "goto egress"})...)
+	input := slices.Concat([]string{established}, notFromNIC, []string{"jump link"})
+	if len(withACLs) > 0 {
+		input = append(input, "iifname "+anyOf(collect.Map(withACLs, strconv.Quote))+" jump services")
+	}
+	r.addChain(r.inet, "input", "type filter hook input priority -5", append(input, "goto egress")...)
 	r.addChain(r.inet, "services", "", append(dns,
 		"meta l4proto { tcp, udp } th dport 53 ip6 daddr fe80::/64 accept",
 		"meta nfproto ipv4 udp dport 67 accept",
@@ -151,14 +162,13 @@ func (r *aclRuleset) transitMatches(header, sources string) (matches []string) {
 	return matches
 }
 
-// addDispatch adds the chain that leads from the address of a NIC to its policy for one direction. An address outside the
+// addDispatch adds the chain that leads from the address of a NIC to its verdict for one direction. An address outside the
 // bridge's subnets counts only on that bridge: elsewhere it may be that of another NIC, a member or the outside.
-func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
+func (r *aclRuleset) addDispatch(name string, direction aclrule.Direction, ports []aclPort, verdictOf func(aclPort) string) {
 	link, field := "iifname", "saddr"
 	if direction == aclrule.Ingress {
 		link, field = "oifname", "daddr"
 	}
-	name := string(direction)
 	rules := []string{
 		fmt.Sprintf("ip %s vmap @%s.ip", field, name),
 		fmt.Sprintf("ip6 %s vmap @%s.ip6", field, name),
@@ -168,10 +178,7 @@ func (r *aclRuleset) addDispatch(direction aclrule.Direction, ports []aclPort) {
 	verdicts := map[string]map[string]string{"ip": {}, "ip6": {}, "local.ip": {}, "local.ip6": {}, "route": {}}
 	lengths := map[string]int{} // of the routes
 	for _, p := range ports {
-		verdict := "accept"
-		if p.policy.Filters() {
-			verdict = "goto " + r.policyChain(r.inet, p.bridge, p.policy, direction)
-		}
+		verdict := verdictOf(p)
 		assign := func(kind, key string, address fmt.Stringer) {
 			if other, taken := verdicts[kind][key]; taken && other != verdict {
 				verdicts[kind][key] = "drop"

@@ -64,7 +64,7 @@ func (all aclPorts) list() []aclPort {
 // ports joins the desired state with the plugged NICs.
 func (d *ACLs) ports(nics map[string]NIC) aclPorts {
 	all := aclPorts{plugged: map[string]aclPort{}, remote: map[NICKey]aclPort{}}
-	filtered := d.filtered(nics)
+	filtered, withACLs := d.filtered(nics), d.withACLs(nics)
 	var subnets []netip.Prefix
 	for _, name := range filtered {
 		subnets = append(subnets, d.Networks[name].subnets()...)
@@ -72,14 +72,14 @@ func (d *ACLs) ports(nics map[string]NIC) aclPorts {
 	for _, name := range filtered {
 		bridge := d.Networks[name]
 		for key, n := range bridge.NICs {
-			if n.HWAddr != "" {
+			if n.HWAddr != "" && (n.Policy.hasRules() || slices.Contains(withACLs, name)) {
 				addresses := bridge.usable(n.Addresses, n.HWAddr, subnets)
 				all.remote[key] = aclPort{container: key.Container, bridge: name, mac: n.HWAddr, policy: n.Policy, addresses: addresses}
 			}
 		}
 	}
 	for hostName, n := range nics {
-		if !slices.Contains(filtered, n.Parent) || checkQuotable(hostName) != nil { // see checkFilterable
+		if !d.covers(withACLs, n) || checkQuotable(hostName) != nil { // see checkFilterable
 			continue
 		}
 		if key := (NICKey{n.Container, n.Device}); d.Networks[n.Parent].NICs[key].HWAddr != "" {
@@ -109,7 +109,7 @@ func (d *ACLs) portOf(n NIC, hostName string, subnets []netip.Prefix) aclPort {
 
 // checkFilterable fails for a plugged NIC on a filtered bridge if no rule can name its host end. Such a NIC stays disconnected.
 func (d *ACLs) checkFilterable(nics map[string]NIC, hostName string) error {
-	if err := checkQuotable(hostName); err != nil && slices.Contains(d.filtered(nics), nics[hostName].Parent) {
+	if err := checkQuotable(hostName); err != nil && d.covers(d.withACLs(nics), nics[hostName]) {
 		return err
 	}
 	return nil
@@ -171,9 +171,9 @@ func (m *Manager) enforce(ctx context.Context, n NIC, hostName string) error {
 	former := a.nics[hostName]
 	a.nics[hostName] = n
 	switch {
-	case a.desired == nil && n.Settings.Policy.Filters():
+	case a.desired == nil && n.Settings.Policy.hasRules():
 		return api.Errorf(api.Unavailable, "The network ACLs have not been loaded yet").WithHint("try again")
-	case a.desired == nil || !slices.Contains(a.desired.filtered(a.nics), n.Parent):
+	case a.desired == nil || !a.desired.covers(a.desired.withACLs(a.nics), n):
 		return nil
 	}
 	// A change of a network adjusts each of its NICs, after SetACLs has installed the rules for all of them.
@@ -208,7 +208,7 @@ func (m *Manager) withReservation(n NIC) (NIC, error) {
 	a := &m.acls
 	a.Lock()
 	defer a.Unlock()
-	if a.desired == nil || !a.desired.policyOf(n).Filters() && !slices.Contains(a.desired.filtered(a.nics), n.Parent) {
+	if a.desired == nil || !a.desired.covers(a.desired.withACLs(a.nics), n) {
 		return n, nil
 	}
 	if n.Kind == "macvlan" || n.HWAddr == "" {
@@ -240,9 +240,9 @@ func (m *Manager) reserveAddresses(desired *ACLs) {
 	a := &m.acls
 	a.Lock()
 	var lacking []NIC
-	filtered := desired.filtered(a.nics)
+	withACLs := desired.withACLs(a.nics)
 	for _, n := range a.nics {
-		if !slices.Contains(filtered, n.Parent) {
+		if !desired.covers(withACLs, n) {
 			continue
 		}
 		if s := desired.Networks[n.Parent].reserve(n); s.Pick != n.Settings.Pick || s.Host != n.Settings.Host {

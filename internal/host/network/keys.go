@@ -76,7 +76,7 @@ var workingBridgeKeys = keys.Table{
 	keys.New("overlay.vni", keys.Between(1, 1<<24-1), "(generated)", "VXLAN network identifier of an overlay").WithGap(noOverlay),
 	keys.New("raw.dnsmasq", keys.String, "", "Additional dnsmasq configuration, which dnsmasq checks before the change is applied"),
 	keys.New(isolatedKey, keys.Bool, "false",
-		"Whether to [drop traffic](../how-to/projects.md#separate-the-traffic) with other managed networks, and to the hosts' services"),
+		"Whether to [drop traffic](projects.md#isolated-networks) with other managed networks, and to the hosts' services"),
 }
 
 // Keys that several types share.

@@ -2,11 +2,13 @@ package acls
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 
 	"incusd/api"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
+	"incusd/internal/workload/isolation"
 )
 
 // planFor returns the desired state of a member's host.
@@ -26,16 +28,24 @@ func planFor(view *state.View, member string) network.ACLs {
 	instances := view.InstancesOn(member)
 	if len(plan.Rules) > 0 { // the NICs of other members are subjects, and may be the first with an ACL on their network
 		instances = view.Instances("")
+	} else {
+		for _, project := range view.ClosedProjects() { // a confined NIC reaches those of its project on other members
+			instances = slices.Concat(instances, view.Instances(project))
+		}
 	}
 	resolver := nicResolver{view: view, inherited: map[string]map[string]bridgedNIC{}}
 	for _, i := range instances {
 		addNICs(plan.Networks, view, i, resolver.nicsOf(i), member)
+	}
+	if len(view.ClosedProjects()) > 0 {
+		plan.MemberRules = isolation.MemberRules(view, member)
 	}
 	return plan
 }
 
 func networkOf(view *state.View, e *state.Entity) network.ACLNetwork {
 	policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // see resolve
+	policy.Project = ""                                                                           // the NICs may be those of any project
 	n := network.ACLNetwork{
 		ID: e.ID, Config: network.Normalize(e.Type, e.Config), Filtered: policy.Filters(), Policy: PolicyOf(policy),
 		NICs: map[network.NICKey]network.ACLNIC{},
@@ -111,13 +121,14 @@ func addNICs(networks map[string]network.ACLNetwork, view *state.View, i *state.
 		}
 		// An earlier release has stored any name on a NIC that it never started, which must not affect the neighbors.
 		n.Filtered = n.Filtered || nic.Policy.Filters() && (nic.Policy.Fault == "" || i.Running)
-		networks[bridge.Name] = n
 		if endpoint, ok := view.EndpointOf(i.ID, name); ok && endpoint.NetworkID == bridge.ID {
 			nic.HWAddr, nic.Addresses = endpoint.HWAddr, addressesOf(endpoint)
 		}
 		if i.MemberID == member || bridge.IsOverlay() {
 			n.NICs[network.NICKey{Container: i.ID, Device: name}] = nic
+			n.Confining = n.Confining || nic.Policy.Project != ""
 		}
+		networks[bridge.Name] = n
 	}
 }
 
@@ -134,7 +145,7 @@ func addressesOf(e *state.Endpoint) []netip.Addr {
 
 // PolicyOf translates the policy of a NIC for the host.
 func PolicyOf(p state.ACLPolicy) network.Policy {
-	policy := network.Policy{Ingress: network.Default(p.Ingress), Egress: network.Default(p.Egress)}
+	policy := network.Policy{Ingress: network.Default(p.Ingress), Egress: network.Default(p.Egress), Project: p.Project}
 	for _, a := range p.ACLs {
 		policy.ACLs = append(policy.ACLs, a.Name)
 	}
@@ -142,16 +153,16 @@ func PolicyOf(p state.ACLPolicy) network.Policy {
 }
 
 // BridgesOf returns the managed bridges of some devices, and for each whether a NIC on it has a policy. It is the argument of
-// Service.Check, and nil in a cluster without ACLs.
+// Service.Check, and nil in a cluster without ACLs, unless the project is closed.
 func BridgesOf(view *state.View, project string, devices map[string]map[string]string) map[string]bool {
-	if !inUse(view) {
+	if !inUse(view) && !view.IsClosed(project) {
 		return nil
 	}
 	bridges := map[string]bool{}
 	for _, device := range devices {
 		if bridge := view.BridgeOf(project, device); bridge != nil {
 			policy, _ := view.ACLPolicyOf(project, device) // the member reports the error when it validates the device
-			bridges[bridge.Name] = bridges[bridge.Name] || policy.Filters()
+			bridges[bridge.Name] = bridges[bridge.Name] || policy.Filters() || policy.Project != ""
 		}
 	}
 	return bridges

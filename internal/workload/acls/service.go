@@ -123,14 +123,19 @@ func (s *Service) Apply(ctx context.Context) error {
 	return s.reconcile(ctx, false)
 }
 
-// Await returns when the members enforce a committed change. It warns about those that do not respond, and fails if one cannot
-// apply the change.
+// Await is Enforce for a change that has no effect in a cluster without ACLs.
 func (s *Service) Await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
-	defer cancel()
 	if !inUse(s.cfg.Store.Local().View) {
 		return nil
 	}
+	return s.Enforce(ctx)
+}
+
+// Enforce returns when the members enforce a committed change. It warns about those that do not respond, and fails if one cannot
+// apply the change.
+func (s *Service) Enforce(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
 	var failures []string
 	local := func() (peer.None, error) { return peer.None{}, s.Apply(ctx) }
 	for _, a := range ApplyEndpoint.CallEach(ctx, s.cfg.Peer, s.cfg.Store.Local().Hosts(), peer.None{}, s.cfg.Store.ID(), local) {

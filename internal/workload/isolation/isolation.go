@@ -4,6 +4,7 @@
 // the addresses of all members, and each member reports its own. The rules for this host and for other networks need no
 // cluster state; package network installs them with the bridge.
 //
+// Package acls needs the same addresses for the NICs of closed projects.
 // Public addresses are reported even if no network is isolated, because package egress needs them.
 package isolation
 
@@ -63,7 +64,7 @@ func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
 		return errors.Join(r.SetChain(ctx, chain), r.report(ctx, pass.View.View))
 	}
 	err := r.removeChain(ctx, chain)
-	if r.reports.Begin() {
+	if r.reports.Begin() || len(pass.View.ClosedProjects()) > 0 {
 		err = errors.Join(err, r.report(ctx, pass.View.View))
 	}
 	pass.RepeatAt(r.reports.End())
@@ -87,7 +88,7 @@ func (r *reconciler) removeChain(ctx context.Context, chain network.Chain) error
 
 // report proposes this host's addresses if they have changed. On a standalone server, only the doctor needs them.
 func (r *reconciler) report(ctx context.Context, view *state.View) error {
-	isolates := len(isolatedBridges(view)) > 0
+	isolates := len(isolatedBridges(view)) > 0 || view.Cluster().Enabled && len(view.ClosedProjects()) > 0
 	if !view.Cluster().Enabled && !isolates || !view.Has(state.FeatureIsolation) {
 		return nil
 	}

@@ -34,20 +34,26 @@ func chainFor(view *state.View, own string) network.Chain {
 		fmt.Sprintf("iifname != { %s } accept", strings.Join(links, ", ")),
 		"ct direction reply accept", "ct status dnat accept", "meta l4proto { icmp, ipv6-icmp } accept",
 	}
+	c.Rules = append(c.Rules, MemberRules(view, own)...)
+	return c
+}
+
+// MemberRules returns the rules by which a member drops the forwarded packets for the members' hosts, except for published ports.
+func MemberRules(view *state.View, own string) (rules []string) {
 	var hosts []netip.Addr
 	for _, m := range view.Members() {
 		addresses := addressesOf(view, m)
 		hosts = append(hosts, addresses...)
 		if m.ID != own {
-			c.Rules = slices.Concat(c.Rules, forwardRules(view, m.ID, addresses), proxyRules(view, m.ID, addresses))
+			rules = slices.Concat(rules, forwardRules(view, m.ID, addresses), proxyRules(view, m.ID, addresses))
 		}
 	}
 	for _, family := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		if match, ok := destination(hosts, family); ok {
-			c.Rules = append(c.Rules, match+" drop")
+			rules = append(rules, match+" drop")
 		}
 	}
-	return c
+	return rules
 }
 
 // addressesOf returns the reported addresses of a member, and its cluster address, which NAT may hide from its host.

@@ -67,7 +67,7 @@ func digestWithout(view *state.View, i *state.Instance, namespaces ...string) Di
 	}
 	text, _ := json.Marshal([]any{ // cannot fail
 		config, devices, OptionalDevices(devices), networkConfigs(view, i, devices), view.InstanceEndpoints(i.ID),
-		view.FiltersAddresses(i.Project),
+		view.FiltersAddresses(i.Project), view.IsClosed(i.Project),
 	})
 	return sha256.Sum256(text)
 }

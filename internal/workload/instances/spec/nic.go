@@ -43,6 +43,9 @@ func NIC(view *state.View, i *state.Instance, name string, device map[string]str
 		if err != nil {
 			return nic, err
 		}
+		if err := view.PermitUnconfined(i.Project, device); err != nil {
+			return nic, err
+		}
 		own := row.Members[i.MemberID].Config
 		mtu = cmp.Or(mtu, own["mtu"], row.Config["mtu"])
 		config := map[string]string{}
