@@ -52,7 +52,7 @@ func TestManualProjects(t *testing.T) {
 		})
 		one.sh("incus network forward delete shopnet 192.0.2.50; incus project switch default", "")
 	}
-	m.before["Separate the traffic"] = func() {
+	m.before["Restrict another project"] = func() {
 		one.sh(enter+fetch("192.0.2.1"), "^outside ")
 		two.sh("ip address add 2001:db8:1::2/64 dev eth0 nodad", "")
 		one.await("incus cluster doctor 2>&1 || true", "lan_exposed.*2001:db8:1::2")
@@ -60,8 +60,8 @@ func TestManualProjects(t *testing.T) {
 		one.sh("! incus cluster doctor 2>&1 | grep lan_exposed", "")
 		one.sh("incus project get shop limits.disk", "^512MiB$")
 		one.sh("incus project create-team big -s fast --image none -c limits.disk=1GiB 2>&1", "may use 1536MiB of the pool")
-		one.sh("incus delete --force near far --project shop; incus project create blog -c restricted=true", "")
-		one.sh("! incus create --empty x -s local -n shopnet --project blog", "belongs to other projects")
+		one.sh("incus delete --force near far --project shop; incus project create red -c restricted=true", "")
+		one.sh("! incus create --empty x -s local -n shopnet --project red", "belongs to other projects")
 	}
 	m.run()
 }
@@ -96,6 +96,7 @@ func TestTeamIsCreatedCompletelyOrNotAtAll(t *testing.T) {
 	h.sh("! incus project create-team shop --image none", "core.https_address")
 	h.sh("incus config set core.https_address=192.0.2.101:8443; ! incus project create-team shop --image none", "--storage")
 	h.sh("incus storage create local dir; incus network acl create taken", "")
+	h.sh("! incus project create-team shop --image none", "cannot enforce the team's disk limit")
 	const objects = "incus project list -f csv; incus network list -f csv; incus network acl list -f csv; incus config trust list-tokens"
 	before := h.sh(objects, "")
 	for arguments, message := range map[string]string{
@@ -109,22 +110,62 @@ func TestTeamIsCreatedCompletelyOrNotAtAll(t *testing.T) {
 		"shop -c limits.memory=much": "limits.memory",
 		"shop --image missing":       "(?s)network acl shopnet deleted.*--image none",
 	} {
-		h.sh("! incus project create-team --image none "+arguments+" 2>&1", message)
+		h.sh("! incus project create-team --image none -c limits.disk= "+arguments+" 2>&1", message)
 		if after := h.sh(objects, ""); after != before {
 			t.Fatalf("%s leaves:\n%s", arguments, after)
 		}
 	}
-	h.sh("incus project create-team shop --image none -c limits.memory=512MiB 2>&1",
-		"(?s)no disk limit.*isolated bridge.*limits.memory=128MiB")
-	h.sh("incus create --empty web --project shop", "")
+	h.sh("incus project create-team shop --image none -c limits.disk= -c limits.memory=512MiB 2>&1",
+		"(?s)isolated bridge.*limits.memory=128MiB")
+	h.sh("incus create --empty web --project shop; incus config get web volatile.idmap.base --project shop", "[1-9][0-9]+$")
+	h.sh("! incus config set web security.idmap.isolated=false --project shop", "Non-isolated")
 
 	h.sh("ip address add 203.0.113.2/24 dev eth0", "")
 	h.await("incus cluster doctor 2>&1 || true", "lan_exposed.*203.0.113.2")
 
 	// The doctor reports a project that has lost its access.
-	h.sh(`incus project create-team blog --image none --quiet 2>/dev/null`, `^eyJ\S+$`)
+	h.sh(`incus project create-team blog --image none -c limits.disk= --quiet 2>/dev/null`, `^eyJ\S+$`)
 	h.sh("incus project unset shop restricted.networks.access; incus project set blog restricted.networks.access=blognet,shopnet", "")
 	h.sh("incus cluster doctor 2>&1 || true", "foreign_network.*shopnet.*instance web, profile default")
+}
+
+func TestDeletionOfATeamIsRepeatableAndSparesOthers(t *testing.T) {
+	m := newManual(t, "")
+	h, jane := m.on("server1"), m.on("client")
+	h.sh(`incus config set core.https_address=192.0.2.101:8443; incus storage create local dir; incus project create plain
+		incus config trust add both --restricted --projects default,plain`, "")
+	const objects = `incus project list -f csv -c n; incus network list -f csv -c n; incus network acl list -f csv
+		incus config trust list -f csv; incus config trust list-tokens -f csv`
+	const create = "incus project create-team shop --client jane --image none -c limits.disk= -q"
+	before := h.sh(objects, "")
+	requireDeleted := func(output string) {
+		t.Helper()
+		h.sh("incus project delete-team shop 2>&1", output)
+		if after := h.sh(objects, ""); after != before {
+			t.Fatalf("the deletion leaves:\n%s\nwant:\n%s", after, before)
+		}
+	}
+	h.sh("! incus project delete-team plain", "not a team")
+	h.sh("! incus project delete-team default", "not a team")
+	h.sh("! incus project delete-team shop", "not found")
+
+	jane.sh("incus remote add prod "+h.sh(create, ""), "")
+	h.sh(`incus config trust add joe --restricted --projects shop
+		incus create --empty web --project shop -c security.protection.delete=true; ! incus project delete-team shop`, "protected")
+	jane.sh("incus config unset prod:web security.protection.delete --project shop", "")
+	requireDeleted("(?s)instance web.*client joe revoked.*jane removed.*Project shop deleted.*Network shopnet deleted.*ACL shopnet deleted")
+
+	// A run ends early at a network that others use, as it would after an interruption.
+	h.sh(create+"; incus config trust add wide --restricted --projects shop,plain; incus profile device add default eth0 nic network=shopnet", "")
+	h.sh("incus project delete-team shop 2>&1", "(?s)Project shop deleted.*Network shopnet is kept.*ACL shopnet is kept")
+	h.sh("incus config trust revoke-token wide; incus profile device remove default eth0", "")
+	h.sh("incus project set plain restricted.networks.access=shopnet; incus project delete-team shop 2>&1", `Project "plain" lists it`)
+	h.sh("incus project unset plain restricted.networks.access", "")
+	requireDeleted("Network shopnet deleted")
+
+	// create-team was killed after its first step.
+	h.sh("incus project create shop -c restricted=true -c restricted.networks.access=shopnet", "")
+	requireDeleted("Project shop deleted")
 }
 
 //test:long

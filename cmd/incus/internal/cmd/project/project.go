@@ -40,7 +40,7 @@ func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
 
 // NewCommand returns "incus project".
 func NewCommand(a *cli.App) *cobra.Command {
-	cmds := append([]*cobra.Command{createCommand(a), createTeamCommand(a), listCommand(a), infoCommand(a),
+	cmds := append([]*cobra.Command{createCommand(a), createTeamCommand(a), deleteTeamCommand(a), listCommand(a), infoCommand(a),
 		switchCommand(a), currentCommand(a)}, commonCommands(a)...)
 	return cli.NewGroup("project", "Manage projects", cmds...)
 }
@@ -83,8 +83,7 @@ func createCommand(a *cli.App) *cobra.Command {
 	return projectType(a).CreateCommand(cmd, 0, create)
 }
 
-// deleteProject deletes a project, including its content if force is set. If it was the current project, the client
-// switches to the default project.
+// deleteProject deletes a project, including its content if force is set.
 func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name string, force, yes bool) error {
 	remove := c.DeleteProject
 	if force {
@@ -92,16 +91,27 @@ func deleteProject(a *cli.App, c *client.Client, ctx context.Context, name strin
 		if err := printContents(ctx, a, c, name); err != nil {
 			return err
 		}
-		if a.StdinIsTerminal && !yes {
-			question := fmt.Sprintf("Remove %s and everything it contains (instances, images, profiles, volumes)? (yes/no): ", name)
-			if err := a.Confirm(ctx, question, "Nothing was deleted"); err != nil {
-				return err
-			}
+		if err := confirmDeletion(ctx, a, name, yes); err != nil {
+			return err
 		}
 	}
 	if err := remove(ctx, name); err != nil {
 		return err
 	}
+	return leaveProject(a, name)
+}
+
+// confirmDeletion prompts on a terminal, unless yes is set.
+func confirmDeletion(ctx context.Context, a *cli.App, name string, yes bool) error {
+	if !a.StdinIsTerminal || yes {
+		return nil
+	}
+	question := fmt.Sprintf("Remove %s and everything it contains (instances, images, profiles, volumes)? (yes/no): ", name)
+	return a.Confirm(ctx, question, "Nothing was deleted")
+}
+
+// leaveProject switches to the default project if a deleted project was the current one.
+func leaveProject(a *cli.App, name string) error {
 	if a.Conn.Remote.Project != name {
 		return nil
 	}

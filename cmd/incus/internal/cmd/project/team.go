@@ -55,7 +55,7 @@ func createTeamCommand(a *cli.App) *cobra.Command {
 		Long: "Create a restricted project with its network, profile, image and token.\n\n" +
 			"The project gets limits, and an isolated network with enforced addresses. A network ACL lets its\n" +
 			"containers reach each other and the internet, but no private address and no subnet of a member.\n" +
-			"The token admits one client to this project alone.\n\n" +
+			"Each container gets its own range of host IDs. The token admits one client to this project alone.\n\n" +
 			"No existing object is changed. If a step fails, the command deletes what it has created.",
 		Example: "  incus project create-team shop\n" +
 			"  incus project create-team shop --client jane -c limits.memory=32GiB -c restricted.backups=allow",

@@ -25,7 +25,7 @@ func teamACL(project string, lan []netip.Prefix) api.NetworkACLPut {
 		return api.NetworkACLRule{Action: "allow", State: "enabled", Destination: destination, Description: description}
 	}
 	return api.NetworkACLPut{
-		Description: "Network of team " + project,
+		Description: teamDescription(project),
 		Ingress:     []api.NetworkACLRule{allow("", "Neighbors, hosts and published ports")},
 		Egress: []api.NetworkACLRule{
 			allow("@internal", "Neighbors"),

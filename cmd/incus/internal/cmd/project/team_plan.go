@@ -69,7 +69,7 @@ func (t *team) checkNames(ctx context.Context) error {
 			WithHint("choose another name; for a further token, run: incus config trust add NAME --restricted --projects %s", t.name)
 	case networkErr == nil || aclErr == nil:
 		return api.Errorf(api.Conflict, "A network or network ACL named %q already exists", t.network).
-			WithHint("choose another name with --network, or delete the network and the ACL if a former team has left them")
+			WithHint("choose another name with --network, or delete what a former team has left: incus project delete-team NAME")
 	}
 	for _, err := range []error{projectErr, networkErr, aclErr} {
 		if !errors.Is(err, api.NotFound) {
@@ -126,7 +126,7 @@ func (t *team) planProject(driver string, poolSize int64) error {
 	}
 	t.config = api.ConfigMap{
 		"limits.cpu": "8", "limits.memory": "8GiB", "limits.disk": formatMiB(min(100<<30, poolSize/2)), "limits.processes": "16000",
-		"restricted.snapshots": "allow", "restricted.storage-pools.access": t.pool,
+		"restricted.snapshots": "allow", "restricted.storage-pools.access": t.pool, "restricted.containers.privilege": "isolated",
 	}
 	maps.Copy(t.config, overrides)
 	maps.Copy(t.config, fixed)
@@ -134,9 +134,10 @@ func (t *team) planProject(driver string, poolSize int64) error {
 	t.profile = api.ProfilePut{
 		Description: "Default profile of team " + t.name,
 		Config: api.ConfigMap{
-			"limits.cpu":       "1",
-			"limits.memory":    formatMiB(t.share("limits.memory", 1<<30)),
-			"limits.processes": strconv.FormatInt(t.share("limits.processes", 2000), 10),
+			"limits.cpu":              "1",
+			"limits.memory":           formatMiB(t.share("limits.memory", 1<<30)),
+			"limits.processes":        strconv.FormatInt(t.share("limits.processes", 2000), 10),
+			"security.idmap.isolated": "true",
 		},
 		Devices: map[string]api.ConfigMap{
 			"root": {"type": "disk", "path": "/", "pool": t.pool, "size": formatMiB(t.rootSize())},
@@ -144,7 +145,7 @@ func (t *team) planProject(driver string, poolSize int64) error {
 		},
 	}
 	if driver == "dir" {
-		return t.omitDiskLimit(overrides)
+		return t.omitRootSize()
 	}
 	return nil
 }
@@ -172,14 +173,12 @@ func (t *team) warnOfOverbooking(ctx context.Context, poolSize int64) error {
 	return nil
 }
 
-// omitDiskLimit adapts the plan to a pool that cannot limit sizes. Under a disk limit, the server refuses every container there.
-func (t *team) omitDiskLimit(overrides map[string]string) error {
-	if overrides["limits.disk"]+overrides["limits.disk.pool."+t.pool] != "" {
-		return api.Errorf(api.BadRequest, "The dir pool %q cannot enforce a disk limit", t.pool).
-			WithHint("choose a btrfs, lvm or zfs pool with --storage, or omit the limit")
+// omitRootSize adapts the plan to a pool that cannot limit sizes, which suits only a team without a disk limit.
+func (t *team) omitRootSize() error {
+	if t.config["limits.disk"]+t.config["limits.disk.pool."+t.pool] != "" {
+		return api.Errorf(api.BadRequest, "The dir pool %q cannot enforce the team's disk limit", t.pool).
+			WithHint("choose a btrfs, lvm or zfs pool with --storage, or create one: incus storage create NAME btrfs")
 	}
-	t.app.Warnf("the team gets no disk limit, and can fill the dir pool %s; a btrfs, lvm or zfs pool would enforce one", t.pool)
-	delete(t.config, "limits.disk")
 	delete(t.profile.Devices["root"], "size")
 	return nil
 }
