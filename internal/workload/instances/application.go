@@ -8,8 +8,8 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"strconv"
+	"syscall"
 	"time"
 
 	"incusd/api"
