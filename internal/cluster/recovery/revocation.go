@@ -4,10 +4,15 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"strings"
 
+	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/state"
 )
+
+// maxRevokedNames keeps a warning within the size of an HTTP header.
+const maxRevokedNames = 20
 
 // A revocation is a command that takes access away in a backup. subject names who loses it, in printable ASCII.
 type revocation struct {
@@ -16,9 +21,9 @@ type revocation struct {
 	body    any
 }
 
-// CarryRevocations returns a backup without the access that a later backup of the same cluster no longer grants, and names the
-// clients and keys that lose access. It fails like ReadBackup.
-func CarryRevocations(backup []byte, later io.Reader) (revised []byte, subjects []string, err error) {
+// CarryRevocations returns a backup without the access that a later backup of the same cluster no longer grants. The warnings name
+// the clients and keys that lose access, and a cluster key that returns. It fails like ReadBackup.
+func CarryRevocations(backup []byte, later io.Reader) (revised []byte, warnings []string, err error) {
 	header, tables, err := ReadBackup(bytes.NewReader(backup))
 	if err != nil {
 		return nil, nil, err
@@ -27,6 +32,7 @@ func CarryRevocations(backup []byte, later io.Reader) (revised []byte, subjects 
 	if err != nil {
 		return nil, nil, err
 	}
+	var subjects []string
 	for _, r := range revocationsBetween(tables.View(), laterTables.View()) {
 		view := tables.View()
 		if err := apply(tables, view.Index()+1, view.Term(), header.CreatedAt, r.kind, r.body); err != nil {
@@ -34,9 +40,19 @@ func CarryRevocations(backup []byte, later io.Reader) (revised []byte, subjects 
 		}
 		subjects = append(subjects, r.subject)
 	}
+	if len(subjects) > maxRevokedNames {
+		subjects = append(subjects[:maxRevokedNames], fmt.Sprintf("and %d more", len(subjects)-maxRevokedNames))
+	}
+	if len(subjects) > 0 {
+		warnings = append(warnings, "access that was removed or narrowed after this backup is not restored: "+strings.Join(subjects, ", "))
+	}
+	if key := tables.View().Cluster().Key; key != "" && key != laterTables.View().Cluster().Key {
+		warnings = append(warnings, "the cluster key was replaced after this backup, and the former one returns: if it has leaked, "+
+			"run incus cluster rotate-key; clients that pin the later certificate must add their remotes again")
+	}
 	var out bytes.Buffer
 	err = WriteBackup(&out, tables.View(), header.CreatedAt)
-	return out.Bytes(), subjects, err
+	return out.Bytes(), warnings, err
 }
 
 // revocationsBetween returns the commands after which earlier grants only the access that both states grant. Access that was added
@@ -45,8 +61,13 @@ func revocationsBetween(earlier, later *state.View) (all []revocation) {
 	for _, key := range earlier.AccessKeys().RevokedBy(later.AccessKeys()) {
 		all = append(all, revocation{key, state.KindConfigSet, state.ConfigSet{Set: map[string]string{key: ""}}})
 	}
+	// A client of the authority is an administrator while it has no entry.
+	trustsAuthority := earlier.AccessKeys().Authority && later.AccessKeys().Authority
 	for _, c := range earlier.Certificates() {
 		switch now, isTrusted := later.Certificate(c.Fingerprint); {
+		case !isTrusted && trustsAuthority && (c.Restricted || c.Type != api.CertificateClient):
+			body := state.CertificateUpdate{Fingerprint: c.Fingerprint, Certificate: restrictedTo(earlier, *c, nil)}
+			all = append(all, revocation{describeClient(c), state.KindCertificateUpdate, body})
 		case !isTrusted:
 			all = append(all, revocation{describeClient(c), state.KindCertificateRemove, state.CertificateRemove{Fingerprint: c.Fingerprint}})
 		case c.Exceeds(now):
@@ -54,10 +75,9 @@ func revocationsBetween(earlier, later *state.View) (all []revocation) {
 			all = append(all, revocation{describeClient(c), state.KindCertificateUpdate, body})
 		}
 	}
-	if !earlier.AccessKeys().Authority || !later.AccessKeys().Authority {
+	if !trustsAuthority {
 		return all
 	}
-	// A client of the authority is an administrator while it has no entry.
 	for _, c := range later.Certificates() {
 		if _, hadEntry := earlier.Certificate(c.Fingerprint); c.Restricted && !hadEntry {
 			body := state.CertificateAdd{Certificate: restrictedTo(earlier, *c, c.Projects)}

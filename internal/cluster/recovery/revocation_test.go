@@ -57,6 +57,10 @@ func TestEarlierBackupGrantsOnlyWhatTheLaterOneStillDoes(t *testing.T) {
 			name: "the authority's client restricted", earlierKeys: authority, laterKeys: authority, later: "jane tom:a:new", want: "tom:a",
 			wantKeys: state.AccessKeys{Authority: true},
 		},
+		{
+			name: "the authority's tenant removed", earlierKeys: authority, laterKeys: authority, earlier: "jane tom:a", want: "tom:",
+			wantKeys: state.AccessKeys{Authority: true},
+		},
 	} {
 		later := bytes.NewReader(backupWith(t, "a b new", test.laterKeys, test.later))
 		revised, _, err := CarryRevocations(backupWith(t, "a b", test.earlierKeys, test.earlier), later)

@@ -85,6 +85,18 @@ func TestRevocationsAreBackedUpAtOnceAndSurviveARebuild(t *testing.T) {
 	}
 }
 
+func TestRebuildWarnsOfAClusterKeyThatWasRotatedLater(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newCluster(t, 1)
+		earlier := c.trustAndBackUp("jane")
+		c.must(c.api.RotateKey(c.Context()))
+		c.Advance(3 * time.Second) // the rotation is backed up
+		if clients, warnings := c.rebuildClients(earlier); clients != "jane" || !strings.Contains(warnings, "incus cluster rotate-key") {
+			t.Errorf("the rebuilt cluster trusts %s, with the warnings: %s", clients, warnings)
+		}
+	})
+}
+
 func TestUnreadableLaterStateDoesNotPreventARebuild(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)

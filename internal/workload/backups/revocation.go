@@ -6,19 +6,14 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/support"
 )
 
-const (
-	// maxLaterStates bounds the attempts to read a later state. Each failure can take as long as restic retries.
-	maxLaterStates = 3
-	// maxRevokedNames keeps a warning within the size of an HTTP header.
-	maxRevokedNames = 20
-)
+// maxLaterStates bounds the attempts to read a later state. Each failure can take as long as restic retries.
+const maxLaterStates = 3
 
 // dumpState returns the function that writes b, a backup of the cluster state. If all has later states of the same cluster, the
 // access that the latest one no longer grants is left out. A later state that cannot be read causes only a warning in ctx, because
@@ -53,16 +48,14 @@ func (s *Service) dumpState(ctx context.Context, b *Backup, all []*Backup) (func
 
 // carryRevocations applies the revocations of a later state to a backup, and names them in a warning in ctx.
 func (s *Service) carryRevocations(ctx context.Context, backup []byte, later *Backup) (revised []byte, err error) {
-	var names []string
+	var warnings []string
 	err = read(ctx, s.dump(later, stateFile), func(r io.Reader) (err error) {
-		revised, names, err = s.cfg.CarryRevocations(backup, r)
+		revised, warnings, err = s.cfg.CarryRevocations(backup, r)
 		return err
 	})
-	if len(names) > maxRevokedNames {
-		names = append(names[:maxRevokedNames], fmt.Sprintf("and %d more", len(names)-maxRevokedNames))
+	if err != nil {
+		return nil, err
 	}
-	if len(names) > 0 {
-		support.Warn(ctx, []string{"access that was removed or narrowed after this backup is not restored: " + strings.Join(names, ", ")})
-	}
-	return revised, err
+	support.Warn(ctx, warnings)
+	return revised, nil
 }

@@ -73,7 +73,7 @@ type Config struct {
 	Peer      peer.Transports
 	// WriteState writes a backup of the cluster state.
 	WriteState func(ctx context.Context, w io.Writer) error
-	// CarryRevocations removes the access from a backup of the cluster state that a later one no longer grants, and names who loses it.
+	// CarryRevocations removes the access from a backup of the cluster state that a later one no longer grants, and returns warnings.
 	CarryRevocations func(backup []byte, later io.Reader) ([]byte, []string, error)
 	// ClockAgrees reports whether the other members confirm this member's clock.
 	ClockAgrees func(ctx context.Context) bool
