@@ -6,6 +6,8 @@ const (
 	OperationStopProgress = "stop_progress"
 	// OperationKilled names the containers that the operation has killed. A failed operation can have it too.
 	OperationKilled = "killed"
+	// OperationWarning has the warnings that have arisen after the response to the operation's request.
+	OperationWarning = "warning"
 )
 
 // AuditKill is the action of the AuditEntry for a killed container. The entry's Detail has the cause.

@@ -12,8 +12,8 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/config/application"
-	"incusd/internal/config/support"
 	"incusd/internal/host/archive"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
@@ -147,7 +147,7 @@ func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
 		case !v.hidesFiles || !isRunning && v.obstacle == "":
 		case c.isRebuild:
 			const format = "the empty volume %+q hides the image's files in %+q, because %s"
-			support.Warn(ctx, []string{fmt.Sprintf(format, v.source.volume.Name, v.point, v.obstacle)})
+			operations.FromContext(ctx).Notify(api.OperationWarning, fmt.Sprintf(format, v.source.volume.Name, v.point, v.obstacle))
 		default:
 			return c.errHides(v)
 		}

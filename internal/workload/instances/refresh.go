@@ -40,12 +40,17 @@ func (o Origin) request() refreshRequest { return refreshRequest{o.Settings, o.o
 func (s *Service) CheckRefresh(i *state.Instance) error { return s.checkStopped(i.ID, errRunning(i)) }
 
 // PrepareRefresh prepares a Refresh from an instance of any member.
-func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPost, by *api.EventRequestor) (Task, error) {
+func (s *Service) PrepareRefresh(
+	ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost, by *api.EventRequestor,
+) (Task, error) {
 	options := post.Source
 	if source.ID == i.ID {
 		return nil, api.Errorf(api.BadRequest, "An instance cannot be a copy of itself")
 	}
 	if err := s.CheckRefresh(i); err != nil {
+		return nil, err
+	}
+	if err := checkOtherDisks(ctx, view, source, i, post); err != nil {
 		return nil, err
 	}
 	shared := slices.Clone(options.SharedDisks)
@@ -56,14 +61,11 @@ func (s *Service) PrepareRefresh(source, i *state.Instance, post api.InstancesPo
 	}
 	return func(ctx context.Context, progress Progress) error {
 		return s.runners.do(ctx, i.ID, opRefresh, func(r *runner) error {
-			view, i, err := r.loadLinearizably(ctx)
+			_, i, err := r.loadLinearizably(ctx)
 			if err != nil {
 				return err
 			}
 			disks := refreshedDisks(source, i, post)
-			if err := checkOtherDisks(ctx, view, source, i, post, disks); err != nil {
-				return err
-			}
 			volumes, err := r.openRefreshedVolumes(ctx, source.ID, disks)
 			if err != nil {
 				return err

@@ -29,21 +29,25 @@ func refreshedDisks(source, i *state.Instance, post api.InstancesPost) []string 
 	})
 }
 
-// checkOtherDisks examines the writable volumes of a source that a refresh does not transfer. It warns about one that the request has
-// replaced by another, and refuses one for which the copy i has no volume. refreshed is the result of refreshedDisks.
-func checkOtherDisks(ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost, refreshed []string) error {
+// checkOtherDisks examines the writable volumes of a source that a refresh does not transfer. It refuses one for which the copy i has no
+// volume, and warns if the copy keeps another volume in its place.
+func checkOtherDisks(ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost) error {
+	refreshed := refreshedDisks(source, i, post)
 	for _, name := range slices.Sorted(maps.Keys(source.Devices)) {
-		original, requested := source.Devices[name], post.Devices[name]
+		original, requested := source.Devices[name], i.Devices[name]
+		if post.Devices != nil {
+			requested = post.Devices[name]
+		}
 		if !state.IsWritableVolumeDevice(original) || !state.IsWritableVolumeDevice(requested) || slices.Contains(refreshed, name) {
 			continue
 		}
-		if !namesSameVolume(requested, original) {
-			support.Warn(ctx, []string{fmt.Sprintf("the volume %+q is not refreshed, and keeps its content", volumeName(requested))})
-			continue
-		}
 		volume, err := view.VolumeFor(i, requested)
+		isChosen := !namesSameVolume(requested, original) || slices.Contains(post.Source.SharedDisks, name)
 		isAttached := namesSameVolume(i.Devices[name], original) || err == nil && view.Writes(i, volume)
-		if isAttached || slices.Contains(post.Source.SharedDisks, name) || err != nil && spec.IsOptional(requested) {
+		if isChosen || isAttached || err != nil && spec.IsOptional(requested) {
+			if err == nil && !view.Writes(source, volume) {
+				support.Warn(ctx, []string{fmt.Sprintf("the volume %+q is not refreshed, and keeps its content", volume.Name)})
+			}
 			continue
 		}
 		return api.Errorf(api.Conflict, "The copy has no volume %q as its disk %.80q, to refresh from the volume %q",

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -38,9 +39,9 @@ func (a *App) ShutdownNotices() func(*api.Operation) {
 	}
 }
 
-// WarnOfKills prints the containers that an operation has killed. op may be nil.
-func (a *App) WarnOfKills(op *api.Operation) {
-	for _, line := range linesOf(op, api.OperationKilled) {
+// PrintWarnings prints the containers that an operation has killed, and its other warnings. op may be nil.
+func (a *App) PrintWarnings(op *api.Operation) {
+	for _, line := range slices.Concat(linesOf(op, api.OperationKilled), linesOf(op, api.OperationWarning)) {
 		a.Warnf("%s", line)
 	}
 }

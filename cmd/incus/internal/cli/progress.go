@@ -39,7 +39,7 @@ func (a *App) Wait(ctx context.Context, c *client.Client, op *api.Operation, tit
 	}
 	ended, err := c.Wait(ctx, op, progress)
 	line("")
-	a.WarnOfKills(ended)
+	a.PrintWarnings(ended)
 	if errors.Is(err, context.Canceled) {
 		return nil, InterruptedError(op)
 	}

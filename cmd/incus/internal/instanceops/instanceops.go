@@ -58,7 +58,7 @@ func SetState(ctx context.Context, a *cli.App, c *client.Client, name string, pu
 		started = started || !op.StatusCode.IsFinal()
 		notices(op)
 	})
-	a.WarnOfKills(ended)
+	a.PrintWarnings(ended)
 	switch {
 	case errors.Is(err, context.Canceled):
 		return cli.InterruptedError(op)
