@@ -121,6 +121,8 @@ const (
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
 	FeatureRevocations       Feature = 6 // revocations are counted, so that they are backed up at once
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
+	FeatureSetuidOption      Feature = 6 // security.setuid on disks
+	FeatureTenantHostNames   Feature = 6 // by default, a network that tenants can use does not serve the host's /etc/hosts
 )
 
 // Has reports whether every member supports a feature.

@@ -209,11 +209,42 @@ func (v *View) tenantProjects() []*Project {
 	return collect.Filter(v.Projects(), func(p *Project) bool { return p.restricted() || granted[p.Name] })
 }
 
-// TenantNetworks returns the IDs of the networks that tenants can attach to.
+// includeHostsKey decides whether the DNS of a bridge serves the host's /etc/hosts.
+const includeHostsKey = "dns.include_hosts"
+
+// TenantNetworks returns the IDs of the bridges that do not serve the host's /etc/hosts because tenants can attach to them.
 func (v *View) TenantNetworks() []string {
+	if !v.Has(FeatureTenantHostNames) {
+		return nil
+	}
+	return collect.Map(v.tenantBridges(), func(e *Entity) string { return e.ID })
+}
+
+// tenantBridges returns the bridges without includeHostsKey that tenants can attach to.
+func (v *View) tenantBridges() []*Entity {
 	projects := v.tenantProjects()
-	networks := collect.Filter(v.Entities(EntityNetwork), func(e *Entity) bool {
-		return slices.ContainsFunc(projects, func(p *Project) bool { return p.allowsNetwork(e.Name, true) })
+	return collect.Filter(v.Entities(EntityNetwork), func(e *Entity) bool {
+		return e.Type == "bridge" && e.Created && e.Config[includeHostsKey] == "" &&
+			slices.ContainsFunc(projects, func(p *Project) bool { return p.allowsNetwork(e.Name, true) })
 	})
-	return collect.Map(networks, func(e *Entity) string { return e.ID })
+}
+
+// keepHostNames sets includeHostsKey on the tenants' bridges, if the command has enabled FeatureTenantHostNames. Their containers may
+// depend on those names. The revisions stay, because nothing changes on the members.
+func (tx *transaction) keepHostNames() {
+	if tx.has(FeatureTenantHostNames) || !FeatureTenantHostNames.in(commandVersion(tx.Txn)) {
+		return
+	}
+	setting := map[string]string{includeHostsKey: "true"}
+	for _, e := range tx.view().tenantBridges() {
+		e = e.Clone()
+		e.Config = collect.Merge(e.Config, setting)
+		if e.PendingChange != nil { // a rollback must not remove the key
+			e.PendingChange = new(*e.PendingChange)
+			e.PendingChange.Config = collect.Merge(setting, e.PendingChange.Config)
+		}
+		if tx.putEntity(e) == nil { // a row without room for the key must not hold up the upgrade
+			tx.emitEntity(e, "updated", nil)
+		}
+	}
 }

@@ -65,6 +65,7 @@ type transaction struct {
 // the command. strict is for commands that configure replication; see followReplications.
 func (tx *transaction) follow(strict bool) error {
 	tx.keepProjectsOpen()
+	tx.keepHostNames()
 	tx.followAwaited()
 	if err := tx.followOverlays(); err != nil {
 		return err

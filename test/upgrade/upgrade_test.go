@@ -195,6 +195,7 @@ func configured(value any) any {
 		delete(v, "locations")
 		delete(v, "restricted.networks.access") // format 6 writes these two
 		delete(v, "restricted.networks.filtering")
+		delete(v, "dns.include_hosts") // and this on the networks of tenants
 		for key := range v {
 			v[key] = configured(v[key])
 		}
