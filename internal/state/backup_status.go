@@ -188,16 +188,6 @@ func (v *View) CheckBackupKeys(before, after map[string]string, isNew bool) erro
 	return nil
 }
 
-// CheckBackupOptions rejects backups.exclude on a disk while a member would not know that option.
-func (v *View) CheckBackupOptions(devices map[string]api.ConfigMap) error {
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		if devices[name][api.BackupsExclude] != "" && !v.Has(FeatureDefaultBackups) {
-			return api.Errorf(api.UpgradeUnfinished, "A disk cannot have the option %q until all members are upgraded", api.BackupsExclude)
-		}
-	}
-	return nil
-}
-
 // ProjectBackupTag returns what marks the backups of a project; "" before its first backup. Unlike its name, the tag is never
 // reused.
 func (v *View) ProjectBackupTag(name string) string {

@@ -12,12 +12,23 @@ func TestHostDirectoryOfALaunchGetsNoSetuidFile(t *testing.T) {
 	h.incus("launch", "app", "c", "--volume", dir+":/data")
 	h.sh("incus exec c --user 0 -- sh -ec 'cat /bin/busybox >/data/file; /bin/busybox chmod 755 /data/file; chown 0 /data/file'", "")
 	h.sh("! incus exec c --user 0 -- /bin/busybox chmod 4755 /data/file", "not permitted")
-	h.sh("! incus file push --mode 4755 --uid 0 "+dir+"/file c/data/pushed", "")
-	h.sh("find "+dir+" -perm -4000; stat -c %u:%a "+dir+"/file", "^0:755$")
+	h.sh("! incus exec c --user 0 -- /bin/busybox chmod 2755 /data/file", "not permitted")
+	h.sh("! incus file push --mode 4755 --uid 0 "+dir+"/file c/data/pushed", "(?i)permi")
+	h.sh("incus exec c --user 0 -- /bin/busybox mkdir /data/upper /data/work /merged", "")
+	h.sh("! incus exec c --user 0 -- /bin/busybox mount -t overlay -o lowerdir=/bin,upperdir=/data/upper,workdir=/data/work,userxattr o /merged",
+		"permission denied")
+	h.sh("find "+dir+" -perm /6000; stat -c %u:%a "+dir+"/file", "^0:755$")
 	h.sh("incus exec c --user 0 -- /bin/busybox grep CapBnd /proc/self/status", `[0-7]fffffff$`) // without CAP_SETFCAP, which is bit 31
 
+	h.incus("create", "app", "replaced", "--volume", dir+":/data", "-c", "raw.seccomp=2\ndenylist")
+	h.failsWith("incus start replaced", "would have no effect")
+
+	t.Log("a disk without the option, as an earlier release has stored it, denies nothing")
 	h.incus("launch", "app", "running")
-	h.sh("! incus config device add running d disk path=/data shift=true raw.mount.options=nosuid source="+dir, "only while the container is stopped")
+	h.sh("incus config device add running d disk path=/data shift=true raw.mount.options=nosuid source="+dir+"; incus restart --force running", "")
+	h.sh("incus exec running --user 0 -- /bin/busybox chmod u+s /bin/busybox", "")
+	h.failsWith("incus config device set running d security.setuid=false", "only while the container is stopped")
+	h.sh("incus exec running -- /bin/busybox ls /data/file", "")
 }
 
 func TestTenantsDoNotGetTheHostsNames(t *testing.T) {

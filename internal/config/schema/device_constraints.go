@@ -84,6 +84,8 @@ func checkDisk(device map[string]string) error {
 		return errors.New(`The "shift" property cannot be used with custom storage volumes (set "security.shifted=true" on the volume instead)`)
 	case pool != "" && device["backups.exclude"] != "":
 		return errors.New(`Only a disk with a host path can have "backups.exclude"; set that key on the volume or the instance instead`)
+	case device["security.setuid"] != "" && !path.IsAbs(source):
+		return errors.New(`Only a disk with a host path can have "security.setuid"`)
 	case device["size"] != "" && !isRoot && !strings.HasPrefix(source, "tmpfs"):
 		return errors.New("Only root or tmpfs disks can have a size quota")
 	case strings.HasPrefix(source, "tmpfs") && pool == "" && device["limits.max"]+device["limits.read"]+device["limits.write"] != "":

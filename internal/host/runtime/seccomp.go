@@ -17,7 +17,7 @@ type Syscalls struct {
 	Unusual bool
 	// NoSubvolumes extends a denylist by the creation of btrfs subvolumes.
 	NoSubvolumes bool
-	// NoSetuid extends a denylist by setting the setuid bit, and denies file capabilities; see Mount.NoSetuid.
+	// NoSetuid extends a denylist by setting the setuid and setgid bits, and denies file capabilities; see Mount.NoSetuid.
 	NoSetuid bool `json:",omitempty"`
 	// Profile is a complete LXC seccomp profile that overrides the other fields.
 	Profile string

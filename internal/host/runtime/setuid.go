@@ -3,32 +3,56 @@ package runtime
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
 // On an idmapped mount, the container's root writes as the host's root. The mount option nosuid does not keep it from setting the
-// setuid bit, which the host then honors. Seccomp cannot see paths, so the bit is denied in the whole container.
+// setuid bit, which the host then honors. The setgid bit is as dangerous, with a group such as disk. Seccomp can see neither paths nor
+// file types, so both bits are denied in the whole container, also on directories.
 
-// setuidCalls returns the seccomp rules that deny the setuid bit. The calls whose mode seccomp cannot read fail with ENOSYS, so
-// that programs fall back to the others.
+// setuidCalls returns the seccomp rules that deny the setuid and setgid bits. The calls whose mode seccomp cannot read fail with
+// ENOSYS, so that programs fall back to the others.
 func setuidCalls() string {
-	deny := func(call string, modeArgument int) string {
-		return fmt.Sprintf("%s errno 1 [%d,%#[3]x,SCMP_CMP_MASKED_EQ,%#[3]x]\n", call, modeArgument, unix.S_ISUID)
+	hasBit := func(argument, bit int) string {
+		return fmt.Sprintf(" [%d,%#[2]x,SCMP_CMP_MASKED_EQ,%#[2]x]", argument, bit)
 	}
-	rules := deny("chmod", 1) + deny("fchmod", 1) + deny("fchmodat", 2) + deny("creat", 1) + deny("open", 2) + deny("openat", 3) +
-		deny("mknod", 1) + deny("mknodat", 2) + "openat2 errno 38\nio_uring_setup errno 38\n"
+	var rules strings.Builder
+	deny := func(call string, modeArgument int, condition string) {
+		for _, bit := range []int{unix.S_ISUID, unix.S_ISGID} {
+			rules.WriteString(call + " errno 1" + condition + hasBit(modeArgument, bit) + "\n")
+		}
+	}
+	for _, call := range []string{"chmod", "fchmod", "creat", "mknod"} {
+		deny(call, 1, "")
+	}
+	deny("fchmodat", 2, "")
+	deny("mknodat", 2, "")
+	// Without these flags the kernel ignores the mode, and musl leaves an arbitrary value in its register.
+	for _, creates := range []int{unix.O_CREAT, unix.O_TMPFILE &^ unix.O_DIRECTORY} {
+		deny("open", 2, hasBit(1, creates))
+		deny("openat", 3, hasBit(2, creates))
+	}
 	// The libseccomp that comes with a kernel before 6.6 does not know this call, which would fail the start.
 	if _, _, code := unix.Syscall6(unix.SYS_FCHMODAT2, 0, 0, 0, ^uintptr(0), 0, 0); code != unix.ENOSYS {
-		rules += deny("fchmodat2", 2)
+		deny("fchmodat2", 2, "")
 	}
-	return rules
+	return rules.String() + "openat2 errno 38\nio_uring_setup errno 38\nfsopen errno 38\n"
 }
+
+// An overlay file system with its upper directory on the mount copies the image's setuid files there, without any of those calls.
+// Seccomp cannot read the type of a mount, but an overlay needs options. systemd needs them too, so a system container has only the
+// AppArmor rule. Both rules depend on the denial of fsopen.
+const (
+	mountWithOptions = "mount errno 1 [4,0,SCMP_CMP_NE]\n"
+	noOverlayRule    = "deny mount fstype=overlay,"
+)
 
 // checkSetuid refuses to add a mount that needs those rules to a container that was started without them.
 func (m Mount) checkSetuid(running Spec) error {
 	if m.NoSetuid && !running.Syscalls.NoSetuid {
-		return errors.New("a writable disk with shift=true and nosuid can be added only while the container is stopped")
+		return errors.New("a writable disk with security.setuid=false can be added only while the container is stopped")
 	}
 	return nil
 }

@@ -143,7 +143,7 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := cmp.Or(view.CheckReplicationKeys(after.Config), view.CheckBackupKeys(before.Config, after.Config, false)); err != nil {
 		return err
 	}
-	if err := view.CheckBackupOptions(after.Devices); err != nil {
+	if err := view.CheckDiskOptions(after.Devices); err != nil {
 		return err
 	}
 	if err := schema.CheckDevices(before.Devices, after.Devices, view.NetworkTypes(project)); err != nil {

@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"incusd/api"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/runtime"
@@ -50,7 +48,11 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 			m.Memory.Public = i.IsApplication() && device["initial.mode"] == "" // as in Docker
 		}
 		m.Within = view.DiskBaseDir(i.Project, m.Source)
-		m.NoSetuid = m.Mapped && m.Memory == nil && !m.ReadOnly && m.Flags&unix.MOUNT_ATTR_NOSUID != 0
+		m.NoSetuid = isFalse(device["security.setuid"]) && !m.ReadOnly
+		if m.NoSetuid && spec.Syscalls.Profile+spec.Syscalls.Allow != "" {
+			return api.Errorf(api.BadRequest, "security.setuid=false would have no effect with raw.seccomp or security.syscalls.allow").
+				WithHint("unset that key, or the disk's security.setuid")
+		}
 		spec.Syscalls.NoSetuid = spec.Syscalls.NoSetuid || m.NoSetuid
 		spec.Mounts = append(spec.Mounts, m)
 		return CheckSource(view, i, name, device)

@@ -36,7 +36,7 @@ func Config(view *state.View, before, after *state.Instance) error {
 	if err := view.CheckBackupKeys(before.Config, after.Config, before.ID == ""); err != nil {
 		return err
 	}
-	if err := view.CheckBackupOptions(state.APIDevices(after.Devices)); err != nil {
+	if err := view.CheckDiskOptions(state.APIDevices(after.Devices)); err != nil {
 		return err
 	}
 	if err := cmp.Or(view.CheckHealthKeys(before.Config, after.Config), view.CheckProgramKeys(before.Config, after.Config)); err != nil {

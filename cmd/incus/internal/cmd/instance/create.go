@@ -163,13 +163,17 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 		return err
 	}
 	var op *api.Operation
-	err = trySources(sources, func(source api.InstanceSource) (err error) {
+	createFrom := func(source api.InstanceSource) (err error) {
 		post.Source = source
 		if op, err = c.WithTarget(flags.target).CreateInstance(ctx, post); err == nil {
 			_, err = a.Wait(ctx, c, op, "Retrieving image")
 		}
 		return err
-	})
+	}
+	err = trySources(sources, createFrom)
+	if omitSetuidOption(a, post.Devices, flags.volumes, err) {
+		err = trySources(sources, createFrom)
+	}
 	if err != nil {
 		return err
 	}
@@ -185,6 +189,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	instance, _, err := c.Instance(ctx, name)
 	if err == nil {
 		warnIfNoNetwork(a, instance)
+		warnOfDeniedSetuid(a, arg, instance)
 		warnAboutApplication(a, arg, instance, warnOfKeptVolumes(ctx, a, c, instance))
 	}
 	if err == nil && start {

@@ -38,7 +38,7 @@ func parseVolume(text string) (api.ConfigMap, error) {
 	disk := api.ConfigMap{"type": "disk", "path": path.Clean(match[4])}
 	if match[1] != "" {
 		disk["source"], disk["shift"] = match[1], "true" // otherwise its files would belong to nobody
-		disk["raw.mount.options"] = "nosuid"             // otherwise the container could create setuid-root files on the host
+		disk[setuidOption] = "false"                     // otherwise the container could create setuid-root files on the host
 	} else {
 		disk["pool"], disk["source"] = match[2], match[3]
 	}
