@@ -61,6 +61,11 @@ func onOwner(forward func(*Server, *call, *state.Member) reply, handle instanceH
 		if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 			return forward(s, c, m), err
 		}
+		if c.usesInstance {
+			if err := s.cfg.Instances.PermitRunning(c.tenant(view.View), i); err != nil {
+				return reply{}, err
+			}
+		}
 		return handle(s, c, view, i)
 	})
 }

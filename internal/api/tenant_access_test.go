@@ -219,6 +219,40 @@ func TestRestrictedClientOnlyStopsARunningPrivilegedContainer(t *testing.T) {
 	s.want("", "PUT", path+"/state", `{"action":"start"}`)
 }
 
+func TestRestrictedClientCannotEnterAContainerThatWasStartedWithAccessToTheHost(t *testing.T) {
+	for key, value := range map[string]string{
+		"raw.lxc": "lxc.cap.drop=", "raw.apparmor": "mount,", "raw.idmap": "both 1000 1000", "raw.seccomp": "2\ndenylist",
+		"security.syscalls.deny_default": "false",
+	} {
+		t.Run(key, func(t *testing.T) {
+			s := newShop(t, false)
+			const path, refusal, change = "/1.0/instances/plain", "until it stops", `{"config":{"user.a":"b"}}`
+			s.admin("PATCH", "/1.0/profiles/default", fmt.Sprintf(`{"config":{%q:%q}}`, key, value))
+			s.admin("PUT", path+"/state", `{"action":"start"}`)
+			s.admin("PUT", "/1.0/profiles/default", "{"+onLocal+"}")
+			s.want(refusal, "POST", path+"/exec", `{"command":["true"]}`)
+			s.want(refusal, "POST", path+"/files", "text")
+			s.want(refusal, "PATCH", path, change)
+
+			s.set("restricted.containers.lowlevel", "allow")
+			s.want("", "PATCH", path, change)
+			s.set("restricted.containers.lowlevel", "")
+			s.want("", "PUT", path+"/state", `{"action":"stop","force":true}`)
+			s.want("", "PUT", path+"/state", `{"action":"start"}`)
+			s.want("", "PATCH", path, change)
+		})
+	}
+}
+
+func TestRestrictedClientCanUseAContainerWithGrantedIDs(t *testing.T) {
+	s := newShop(t, false)
+	const path = "/1.0/instances/plain"
+	s.set("restricted.idmap.uid", "1000-1009")
+	s.want("", "PATCH", path, `{"config":{"raw.idmap":"uid 1000-1009 500-509"}}`)
+	s.want("", "PUT", path+"/state", `{"action":"start"}`)
+	s.want("", "PATCH", path, `{"config":{"user.a":"b"}}`)
+}
+
 func TestRestrictedClientCannotWriteToTheVolumeOfAPrivilegedContainer(t *testing.T) {
 	s := newShop(t, false)
 	const volume, refusal = shopVolumes + "/custom/data", "cannot write to the volume"

@@ -66,14 +66,11 @@ func (s step) inverse() step {
 // essence returns a part without the settings whose change does not replace it.
 func essence(p part) part {
 	m, ok := p.(Mount)
-	if !ok {
+	if !ok || m.Memory == nil {
 		return p
 	}
-	m.NoSetuid = false // it follows from the other fields, and an earlier release has not recorded it
-	if m.Memory != nil {
-		m.Memory = new(*m.Memory)
-		m.Memory.Public = false
-	}
+	m.Memory = new(*m.Memory)
+	m.Memory.Public = false
 	return m
 }
 
@@ -301,4 +298,11 @@ func (r *Runtime) MovePaths(from, to string) error {
 		unlock()
 	}
 	return err
+}
+
+// RunningSpec returns the Spec that a container was started with, and with the parts that it has now. The result is meaningless
+// for a stopped container.
+func (r *Runtime) RunningSpec(name string) (Spec, error) {
+	now, err := r.readRunning(name)
+	return now.Spec, err
 }

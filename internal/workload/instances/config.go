@@ -51,6 +51,7 @@ type Runtime interface {
 	MarkAwaited(name string) error
 	AwaitedSince(name string) time.Time
 	State(name string) (runtime.State, error)
+	RunningSpec(name string) (runtime.Spec, error)
 	Addresses(name string) (map[string]api.InstanceStateNetwork, error)
 	Usage(name string) (api.InstanceState, error)
 	Metrics(name string) ([]runtime.Metric, error)

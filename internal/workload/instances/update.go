@@ -74,6 +74,9 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 			return err
 		}
 	}
+	if err := r.PermitRunning(view.Tenant(by), i); err != nil {
+		return err
+	}
 	next, err := draftUpdate(view, i, put, by)
 	if err != nil {
 		return err

@@ -285,3 +285,22 @@ func fillGaps(r Range, given runtime.IDs, kind runtime.IDRange) (runtime.IDs, er
 	}
 	return all, nil
 }
+
+// RawLines returns the lines of raw.idmap by which a map has got IDs from outside the host's range for containers.
+func RawLines(ids runtime.IDs) (lines string) {
+	if len(ids) < 2 { // raw.idmap always splits a map
+		return ""
+	}
+	host := HostRange()
+	for _, r := range ids {
+		if host.overlaps(Range{uint64(r.Outside), uint64(r.Size)}) {
+			continue
+		}
+		kind := "gid"
+		if r.Users {
+			kind = "uid"
+		}
+		lines += fmt.Sprintf("%s %d-%d %d-%d\n", kind, r.Outside, r.Outside+r.Size-1, r.Inside, r.Inside+r.Size-1)
+	}
+	return lines
+}

@@ -58,6 +58,7 @@ type Host struct {
 
 type container struct {
 	spec       runtime.Spec
+	started    runtime.Spec // spec before any Change
 	status     api.StatusCode
 	end        runtime.End
 	ended      chan struct{}
@@ -270,7 +271,7 @@ func (m *Host) Start(_ context.Context, s runtime.Spec) error {
 	if c, ok := m.containers[s.Name]; ok && c.status != api.Stopped {
 		return fmt.Errorf("%s runs already", s.Name)
 	}
-	m.containers[s.Name] = &container{spec: s, status: api.Running, ended: make(chan struct{})}
+	m.containers[s.Name] = &container{spec: s, started: s, status: api.Running, ended: make(chan struct{})}
 	if m.OnPower != nil {
 		m.OnPower(s, true)
 	}
@@ -371,6 +372,16 @@ func (m *Host) AwaitedSince(name string) time.Time {
 		return c.awaited
 	}
 	return time.Time{}
+}
+
+// RunningSpec returns the Spec that a container was started with.
+func (m *Host) RunningSpec(name string) (runtime.Spec, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if c, ok := m.containers[name]; ok {
+		return c.started, nil
+	}
+	return runtime.Spec{}, nil
 }
 
 func (m *Host) set(name string, status api.StatusCode) error {
