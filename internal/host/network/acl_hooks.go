@@ -40,13 +40,14 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...stri
 		}
 	}
 	ports := collect.Map(slices.Sorted(maps.Keys(r.ports.plugged)), func(hostName string) aclPort { return r.ports.plugged[hostName] })
-	r.addHooks(desired.withACLs(nics))
+	r.addHooks(ports, desired.withACLs(nics))
+	r.addVouching()
 	for _, direction := range []aclrule.Direction{aclrule.Egress, aclrule.Ingress} {
 		r.addDispatch(string(direction), direction, ports, func(p aclPort) string {
 			if !p.policy.Filters() {
 				return "accept"
 			}
-			return "goto " + r.policyChain(r.inet, p.bridge, p.policy, direction)
+			return "goto " + r.policyChain(aclScope{table: r.inet, bridge: p.bridge, direction: direction}, p.policy)
 		})
 	}
 	r.addConfinement(ports)
@@ -67,7 +68,7 @@ func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
 }
 
 // addHooks adds the base chains of the inet table. Egress and ingress have separate ones, so that both must accept a packet.
-func (r *aclRuleset) addHooks(withACLs []string) {
+func (r *aclRuleset) addHooks(ports []aclPort, withACLs []string) {
 	var quoted, trusted []string
 	var subnets, overlays []netip.Prefix
 	var dns, spoofed, transit, keepSource, notFromNIC, notToNIC []string
@@ -117,7 +118,8 @@ func (r *aclRuleset) addHooks(withACLs []string) {
 	r.addChain(r.inet, "link", "", linkRules...)
 	r.addChain(r.inet, "forward.egress", "type filter hook forward priority -6",
 		slices.Concat([]string{established, "jump link"}, inTransit, spoofed, []string{"goto egress"})...)
-	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5", established, "jump link", "goto ingress")
+	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5",
+		slices.Concat([]string{established, "jump link"}, r.vouchedRules(ports), []string{"goto ingress"})...)
 	input := slices.Concat([]string{established}, notFromNIC, []string{"jump link"})
 	if len(withACLs) > 0 {
 		input = append(input, "iifname "+anyOf(collect.Map(withACLs, strconv.Quote))+" jump services")
@@ -298,7 +300,8 @@ func (r *aclRuleset) addDestinationFilter(p aclPort, prefixes []portPrefix) {
 		}
 		rules = append(rules, fmt.Sprintf("ether type %[1]s %[1]s daddr %[2]s %[3]s", headerOf(prefix.Addr()), prefix, verdict))
 	}
-	r.addPortChain(p, "egress", append(rules, "jump link", "goto "+r.policyChain(r.netdev, p.bridge, p.policy, aclrule.Ingress)))
+	scope := aclScope{table: r.netdev, bridge: p.bridge, direction: aclrule.Ingress}
+	r.addPortChain(p, "egress", append(rules, "jump link", "goto "+r.policyChain(scope, p.policy)))
 }
 
 // anyOf returns the nft expression that matches one of some values.

@@ -53,7 +53,7 @@ type aclLog struct {
 	once   sync.Once
 
 	mu      sync.Mutex
-	ports   map[string]aclPort
+	ports   aclPorts
 	packets map[string][]*LoggedPacket // by the name of the ACL
 }
 
@@ -68,7 +68,7 @@ func (l *aclLog) start() { l.once.Do(func() { close(l.needed) }) }
 func (l *aclLog) setPorts(ports aclPorts) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.ports = ports.plugged
+	l.ports = ports
 }
 
 // retain drops the logs of the ACLs that no longer exist.
@@ -184,12 +184,17 @@ func (l *aclLog) add(message []byte) {
 // portAt returns the NIC that has an interface as its host end, or an address on it as its bridge. As in the rules, an address
 // takes precedence over a route.
 func (l *aclLog) portAt(link string, a netip.Addr) (routed aclPort, ok bool) {
-	for _, p := range l.ports {
+	for _, p := range l.ports.plugged {
 		switch {
 		case p.hostName == link, p.bridge == link && slices.Contains(p.addresses, a):
 			return p, true
 		case p.bridge == link && p.policy.Filters() && inAny(p.routes, a) && (!ok || p.hostName < routed.hostName):
 			routed, ok = p, true
+		}
+	}
+	for _, p := range l.ports.remote { // see addVouching
+		if !a.IsLinkLocalUnicast() && slices.Contains(p.addresses, a) {
+			return p, true
 		}
 	}
 	return routed, ok

@@ -23,19 +23,21 @@ const logLimit = "limit rate 10/second burst 50 packets"
 type aclScope struct {
 	table, bridge string
 	direction     aclrule.Direction
+	// vouched is true for the packets whose source another member has checked; see addVouching.
+	vouched bool
 }
 
 // policyChain returns the name of the chain that decides about the packets of one direction, and adds it if necessary. It only
 // jumps to the chains of its ACLs, so that a changed rule rewrites one chain however many policies have it.
-func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclrule.Direction) string {
-	scope, fallback := aclScope{table, bridge, direction}, p.Ingress
-	if direction == aclrule.Egress {
+func (r *aclRuleset) policyChain(scope aclScope, p Policy) string {
+	table, fallback := scope.table, p.Ingress
+	if scope.direction == aclrule.Egress {
 		fallback = p.Egress
 	}
 	if p.Fault != "" {
 		r.unresolved[p.Fault] = true
 	}
-	name := fmt.Sprintf("policy.%s.%s", direction, digest(bridge, p.ACLs, fallback))
+	name := fmt.Sprintf("policy.%s.%s", scope.kind(), digest(scope.bridge, p.ACLs, fallback))
 	if _, exists := r.chains[chainID{table, name}]; exists {
 		return name
 	}
@@ -47,7 +49,7 @@ func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclru
 		}
 	}
 	var rules []string
-	if table == r.inet && slices.Contains(r.strict, bridge) {
+	if table == r.inet && slices.Contains(r.strict, scope.bridge) {
 		rules = append(rules, resetUnknownTCP)
 	}
 	for _, action := range actions {
@@ -59,8 +61,25 @@ func (r *aclRuleset) policyChain(table, bridge string, p Policy, direction aclru
 	return name
 }
 
+// kind distinguishes the chains of one bridge's scopes.
+func (s aclScope) kind() string {
+	if s.vouched {
+		return "vouched"
+	}
+	return string(s.direction)
+}
+
 func (s aclScope) chainOf(acl, action string) string {
-	return fmt.Sprintf("%s.%s.%s.%s", s.direction, identifier(s.bridge), identifier(acl), action)
+	return fmt.Sprintf("%s.%s.%s.%s", s.kind(), identifier(s.bridge), identifier(acl), action)
+}
+
+// parse parses a rule as it applies in the scope.
+func (s aclScope) parse(text api.NetworkACLRule) (aclrule.Rule, error) {
+	rule, err := aclrule.Parse(s.direction, text)
+	if s.vouched {
+		rule = withoutSource(rule)
+	}
+	return rule, err
 }
 
 // of returns the rules of one direction.
@@ -82,7 +101,7 @@ func (r *aclRuleset) addACL(scope aclScope, name string) error {
 	}
 	rules := map[string][]string{}
 	for _, text := range acl.of(scope.direction) {
-		rule, err := aclrule.Parse(scope.direction, text)
+		rule, err := scope.parse(text)
 		if err != nil {
 			return err
 		}
@@ -114,7 +133,7 @@ func (r *aclRuleset) decide(scope aclScope, acl, match, action string, logged bo
 	case action != aclrule.Reject:
 		action = aclrule.Drop
 	}
-	if !logged {
+	if !logged || scope.vouched && action == aclrule.Allow { // the other member has logged it
 		return []string{match + verdict}
 	}
 	prefix := strings.TrimSpace(fmt.Sprintf("%s %s %s", scope.direction, action, acl))

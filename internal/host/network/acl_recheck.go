@@ -23,7 +23,14 @@ func (r *aclRuleset) dropForbiddenFlows() (err error) {
 			flows.lengths = append(flows.lengths, prefix.Bits())
 		}
 	}
-	if len(flows.owners) == 0 {
+	for _, p := range r.ports.remote {
+		for _, a := range p.addresses {
+			if r.isVouchedFor(p) && !a.IsLinkLocalUnicast() {
+				collect.Put(&flows.remote, a, p)
+			}
+		}
+	}
+	if len(flows.owners)+len(flows.remote) == 0 {
 		return nil
 	}
 	slices.Sort(flows.lengths)
@@ -47,6 +54,8 @@ type forbiddenFlows struct {
 	// owners has the NICs by their addresses and routes, and lengths the sorted lengths of those prefixes.
 	owners  map[netip.Prefix][]aclPort
 	lengths []int
+	// remote has the NICs for which this member vouches, by address.
+	remote map[netip.Addr]aclPort
 	// rules caches the results of rulesOf.
 	rules map[string][]flowRule
 }
@@ -69,6 +78,10 @@ func (f *forbiddenFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 		protocol: flow.Forward.Protocol,
 		from:     netip.AddrPortFrom(toAddr(flow.Forward.SrcIP), flow.Forward.SrcPort),
 		to:       netip.AddrPortFrom(toAddr(flow.Reverse.SrcIP), flow.Reverse.SrcPort),
+	}
+	isMasqueraded := !flow.Forward.SrcIP.Equal(flow.Reverse.DstIP)
+	if p, ok := f.remote[c.to.Addr()]; ok && isMasqueraded && !f.admits(p, aclrule.Ingress, c) {
+		return true
 	}
 	return slices.ContainsFunc(f.portsAt(c.from.Addr()), func(p aclPort) bool { return !f.admits(p, aclrule.Egress, c) }) ||
 		slices.ContainsFunc(f.portsAt(c.to.Addr()), func(p aclPort) bool { return !f.admits(p, aclrule.Ingress, c) })
@@ -107,8 +120,11 @@ func (f *forbiddenFlows) admits(p aclPort, direction aclrule.Direction, c connec
 	if direction == aclrule.Egress {
 		allowed = p.policy.Egress.Action == aclrule.Allow
 	}
+	// Conntrack does not record the TTL, so the connections from other members are left to their checks.
+	isFromMember := slices.Contains(f.ruleset.desired.Networks[p.bridge].Hosts, c.from.Addr())
+	isVouched := direction == aclrule.Ingress && p.hostName != "" && isFromMember
 	for _, name := range p.policy.ACLs {
-		for _, rule := range f.rulesOf(aclScope{bridge: p.bridge, direction: direction}, name) {
+		for _, rule := range f.rulesOf(aclScope{bridge: p.bridge, direction: direction, vouched: isVouched}, name) {
 			if !rule.matches(c) {
 				continue
 			}
@@ -134,7 +150,7 @@ func (f *forbiddenFlows) rulesOf(scope aclScope, name string) []flowRule {
 		rules = append(rules, dropAll)
 	}
 	for _, text := range acl.of(scope.direction) {
-		rule, parseErr := aclrule.Parse(scope.direction, text)
+		rule, parseErr := scope.parse(text)
 		sources, sourceErr := f.ruleset.resolve(scope.bridge, rule.Source)
 		destinations, destinationErr := f.ruleset.resolve(scope.bridge, rule.Destination)
 		switch {

@@ -11,12 +11,12 @@ import (
 
 // An ipFamily has the names of an IP version in nftables.
 type ipFamily struct {
-	header, keyType string
+	header, keyType, ttl string
 	// foreignICMP is the protocol of rules that never matches this version.
 	foreignICMP string
 }
 
-var ipFamilies = []ipFamily{{"ip", "ipv4_addr", aclrule.ICMP6}, {"ip6", "ipv6_addr", aclrule.ICMP4}}
+var ipFamilies = []ipFamily{{"ip", "ipv4_addr", "ttl", aclrule.ICMP6}, {"ip6", "ipv6_addr", "hoplimit", aclrule.ICMP4}}
 
 // linkScope has the broadcast and multicast addresses that never leave a network, except for a subnet's own broadcast address.
 var linkScope = rangesOf([]netip.Prefix{
