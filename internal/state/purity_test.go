@@ -22,6 +22,7 @@ var allowedImports = []string{
 	"errors", "fmt", "hash", "io",
 	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
 	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/collect", "incusd/internal/config/aclrule", "incusd/internal/state/lease",
+	"incusd/internal/config/proxyaddr",
 }
 
 var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker", "Sleep", "Local", "LoadLocation"}

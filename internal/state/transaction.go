@@ -81,6 +81,9 @@ func (tx *transaction) follow(strict bool) error {
 	if err := tx.checkMacvlans(); err != nil {
 		return err
 	}
+	if err := tx.checkRelays(); err != nil {
+		return err
+	}
 	if err := tx.checkTenantBackups(); err != nil {
 		return err
 	}

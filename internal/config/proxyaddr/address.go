@@ -1,4 +1,5 @@
-// Package proxyaddr parses the options "listen" and "connect" of a proxy device.
+// Package proxyaddr parses the options "listen" and "connect" of a proxy device. Commands of the replicated state call the
+// parser, so a change of what it accepts needs a state.Feature.
 package proxyaddr
 
 import (

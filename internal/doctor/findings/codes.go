@@ -93,6 +93,7 @@ const (
 	AppArmorParserMissing Code = "apparmor_parser_missing"
 	FirewallBlocks        Code = "firewall_blocks"
 	ACLUnenforced         Code = "acl_unenforced"
+	ACLBypassed           Code = "acl_bypassed"
 	RulesetFlush          Code = "ruleset_flush"
 	NotListening          Code = "not_listening"
 	PoolCleanup           Code = "pool_cleanup"
@@ -116,7 +117,7 @@ func Codes() []Code {
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
 		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
-		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen,
+		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
 	}
 }

@@ -17,7 +17,7 @@ func Diagnose(e Evidence) []api.Finding {
 	for _, check := range []func(){
 		d.quorum, d.addresses, d.unresponsive, d.slow, d.largePackets, d.links, d.tunnels, d.leaders, d.clocks, d.versions,
 		d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas,
-		d.forwards, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses, d.rollout, d.reboots, d.placementGroups,
+		d.forwards, d.aclBypasses, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses, d.rollout, d.reboots, d.placementGroups,
 		d.meshMembers, d.meshLinks, d.unencrypted,
 		d.sites, d.elections, d.sharedVolumes, d.exposedKey,
 		d.writes, // last, because it refers to the causes that the others have found
@@ -46,6 +46,7 @@ func DiagnoseStandalone(e Evidence) []api.Finding {
 	}
 	d.hosts()
 	d.forwards()
+	d.aclBypasses()
 	d.tenants()
 	d.recordsWithoutData(nil, "", e.WithoutData)
 	d.sharedVolumes()

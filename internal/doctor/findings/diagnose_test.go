@@ -936,6 +936,11 @@ var cases = []struct {
 		[]string{"notice project_open"}, []string{"br0", "unset red restricted.networks.access", "unset red restricted.networks.filtering"},
 	},
 	{
+		"a relay that bypasses an ACL", 3,
+		func(e *Evidence) { e.ACLBypasses = []ACLBypass{{Cause: "hides its clients", Next: "set nat=true"}} },
+		[]string{"warning acl_bypassed"}, []string{"hides its clients", "nat=true"},
+	},
+	{
 		"tenants on one network", 3,
 		func(e *Evidence) {
 			shared := []TenantNetwork{{Name: "br0"}}

@@ -30,6 +30,8 @@ type Evidence struct {
 	Elections    Elections
 	// KeyExposedTo names the forcibly removed members that have the current cluster key.
 	KeyExposedTo []string
+	// ACLBypasses has the proxy devices that hide their clients from ACLs.
+	ACLBypasses []ACLBypass
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
 	// SharedVolumes has the custom volumes that several instances may write to.

@@ -1,0 +1,143 @@
+package state
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/hashicorp/go-memdb"
+
+	"incusd/api"
+	"incusd/internal/config/aclrule"
+	"incusd/internal/config/proxyaddr"
+)
+
+// A proxy device without NAT is a relay, which connects from inside its container and passes no NIC. So it cannot publish a port
+// for which the container's ACLs distinguish between clients. An address set counts whatever it contains.
+
+// A RelayBypass is a proxy device that hides its clients from an ingress rule with a source.
+type RelayBypass struct {
+	Device, ACL string
+	// listen and rule tell an existing bypass from a new one. The rule has neither state nor description.
+	listen string
+	rule   api.NetworkACLRule
+}
+
+// Describe returns the cause and the remedy of a bypass.
+func (b RelayBypass) Describe(i *Instance) (cause, next string) {
+	cause = fmt.Sprintf("Proxy device %q of instance %q in project %q has no NAT, ", b.Device, i.Name, i.Project) +
+		fmt.Sprintf("and bypasses the rule of network ACL %q for the source %.80q", b.ACL, b.rule.Source)
+	next = "give the device nat=true and connect=PROTOCOL:0.0.0.0:PORT, replace it with a network forward, or let it listen on 127.0.0.1"
+	return cause, next
+}
+
+// RelayBypasses returns the bypasses of an instance, by device.
+func (v *View) RelayBypasses(i *Instance) []RelayBypass { return relayBypasses(v.txn, i) }
+
+func relayBypasses(txn *memdb.Txn, i *Instance) (all []RelayBypass) {
+	if i.Phase == InstanceDeleting {
+		return nil
+	}
+	view, devices := &View{txn: txn}, expanded(txn, i).Devices
+	names := slices.Sorted(maps.Keys(devices))
+	for _, name := range names {
+		service, ok := relayedService(devices[name])
+		if !ok {
+			continue
+		}
+		for _, nic := range names {
+			policy, _ := view.ACLPolicyOf(i.Project, devices[nic]) // a NIC with an error is not plugged
+			for _, b := range policy.rulesOnClients(service) {
+				b.Device, b.listen = name, devices[name]["listen"]
+				all = append(all, b)
+			}
+		}
+	}
+	return all
+}
+
+// relayedService returns the protocol and the ports in the container that a relay opens to other hosts. Those of the listener stand
+// for a Unix socket.
+func relayedService(device map[string]string) (service proxyaddr.Address, ok bool) {
+	if isNAT, _ := api.ParseBool(device["nat"]); device["type"] != "proxy" || isNAT || device["bind"] != "" && device["bind"] != "host" {
+		return service, false
+	}
+	listen, err := proxyaddr.Parse(device["listen"])
+	if err != nil || listen.Network == "unix" || listen.IP.IsLoopback() {
+		return service, false
+	}
+	if connect, err := proxyaddr.Parse(device["connect"]); err == nil && connect.Network != "unix" {
+		return connect, true
+	}
+	return listen, true
+}
+
+// rulesOnClients returns the ingress rules by which the policy admits some clients to a service, and not others.
+func (p ACLPolicy) rulesOnClients(service proxyaddr.Address) []RelayBypass {
+	var denying, allowing []RelayBypass
+	allowsAll := p.Ingress.Action == aclrule.Allow
+	var open api.Ports // to all clients
+	for _, a := range p.ACLs {
+		for n, rule := range a.Rules(aclrule.Ingress) {
+			_, sharesPort := rule.DestinationPorts.Common(service.Ports)
+			hasAllPorts := len(rule.DestinationPorts) == 0
+			if rule.Disabled || rule.Protocol != "" && rule.Protocol != service.Network || !hasAllPorts && !sharesPort {
+				continue
+			}
+			b := RelayBypass{ACL: a.Name, rule: a.Ingress[n]}
+			b.rule.State, b.rule.Description = "", ""
+			switch hasSource := !rule.Source.IsAny(); {
+			case hasSource && rule.Action == aclrule.Allow:
+				allowing = append(allowing, b)
+			case hasSource:
+				denying = append(denying, b)
+			case rule.Action == aclrule.Allow && rule.Destination.IsAny() && len(rule.SourcePorts) == 0:
+				allowsAll = allowsAll || hasAllPorts
+				open = append(open, rule.DestinationPorts...)
+			}
+		}
+	}
+	for port := range service.Ports.All() {
+		if !allowsAll && !open.Contains(port) {
+			return append(denying, allowing...)
+		}
+	}
+	return denying
+}
+
+// checkRelays rejects a command that adds a bypass, whichever of its parts comes last. A joining server keeps those that it has.
+func (tx *transaction) checkRelays() error {
+	_, hasACLs := aclTable.edge(tx.Txn, primary, false)
+	if !hasACLs || !tx.has(FeatureRelayCheck) || tx.restoresRows() || tx.cmd.Kind == KindJoinImport {
+		return nil
+	}
+	instances := tx.changedInstances()
+	if tx.cmd.Kind == aclKindName+".update" || slices.ContainsFunc(tx.changed, tx.hasNewACLKeys) {
+		instances = instanceTable.list(tx.Txn, primary)
+	}
+	for _, i := range instances {
+		has := relayBypasses(tx.Txn, i)
+		var had []RelayBypass
+		if former, ok := instanceTable.get(tx.before, primary, i.ID); ok && len(has) > 0 {
+			had = relayBypasses(tx.before, former)
+		}
+		for _, b := range has {
+			if slices.Contains(had, b) {
+				continue
+			}
+			cause, next := b.Describe(i)
+			if !tx.mayDisclose(i.Project) {
+				cause = "A proxy device of another project has no NAT, and bypasses a rule on the client's address"
+			}
+			return api.Errorf(api.ConfigInvalid, "%s", cause).WithHint("%s", next)
+		}
+	}
+	return nil
+}
+
+// hasNewACLKeys reports whether the command has changed the ACLs or the defaults of the network with an ID.
+func (tx *transaction) hasNewACLKeys(id string) bool {
+	e, exists := entityTable.get(tx.Txn, primary, id)
+	former, existed := entityTable.get(tx.before, primary, id)
+	return exists && existed && !SameACLKeys(former.Config, e.Config)
+}
