@@ -157,6 +157,7 @@ func samples() []sample {
 		{KindForwardCreate, 1, ForwardCreate{Forward: forward}},
 		{KindForwardUpdate, 1, ForwardUpdate{Forward: forward, Expect: "hash"}},
 		{KindForwardDelete, 1, ForwardDelete{Forward: forward.ForwardKey}},
+		{KindForwardReserve, 1, ForwardReserve{NetworkID: "e1", MemberID: "id1", Address: "10.0.0.2", Project: "web"}},
 		{KindProfileCreate, 1, ProfileCreate{Profile: profile}},
 		{KindProfileUpdate, 1, ProfileUpdate{Profile: profile, Expect: "hash"}},
 		{KindProfileRename, 1, ProfileRename{Project: "web", Name: "p1", NewName: "p2"}},

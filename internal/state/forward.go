@@ -23,8 +23,8 @@ type Forward struct {
 	Description string                   `json:"description,omitempty"`
 	Config      map[string]string        `json:"config,omitempty"`
 	Ports       []api.NetworkForwardPort `json:"ports,omitempty"`
-	// Reserved maps the targets that a NIC has given up to that NIC's project. Commands ignore it in their bodies. Command
-	// version 4 introduced it.
+	// Reserved maps the targets that a NIC has leased or given up to that NIC's project. Commands ignore it in their bodies.
+	// Command version 4 introduced it.
 	Reserved map[string]string `json:"reserved,omitempty"`
 }
 
@@ -104,9 +104,10 @@ func (e *Entity) SubnetOf(family netip.Addr) netip.Prefix {
 }
 
 const (
-	KindForwardCreate = "forward.create"
-	KindForwardUpdate = "forward.update"
-	KindForwardDelete = "forward.delete"
+	KindForwardCreate  = "forward.create"
+	KindForwardUpdate  = "forward.update"
+	KindForwardDelete  = "forward.delete"
+	KindForwardReserve = "forward.reserve"
 )
 
 var forwardCommands = []command{
@@ -116,6 +117,7 @@ var forwardCommands = []command{
 		authorizeForward(func(b *ForwardUpdate) ForwardKey { return b.Forward.ForwardKey })),
 	declare(KindForwardDelete, FeatureForwards, applyForwardDelete,
 		authorizeForward(func(b *ForwardDelete) ForwardKey { return b.Forward })),
+	declare(KindForwardReserve, FeatureLeasedTargets, applyForwardReserve, requireAdmin),
 }
 
 // ForwardCreate is the body of "forward.create".

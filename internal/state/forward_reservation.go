@@ -93,6 +93,29 @@ func (tx *transaction) reserve(at bridgeAddress, project string) {
 	}
 }
 
+// ForwardReserve is the body of "forward.reserve". With it, a member reports that a NIC of a project has leased a target from an
+// ordinary bridge, which only that member can see.
+type ForwardReserve struct {
+	NetworkID string `json:"network_id"`
+	MemberID  string `json:"member_id"`
+	Address   string `json:"address"`
+	Project   string `json:"project"`
+}
+
+func applyForwardReserve(tx *transaction, b *ForwardReserve) (any, error) {
+	if _, ok := projectOf(tx.Txn, b.Project); !ok {
+		return nil, api.Errorf(api.NotFound, "Project not found")
+	}
+	tx.reserve(bridgeAddress{b.NetworkID, b.MemberID, b.Address}, b.Project)
+	return nil, nil
+}
+
+// IsReserved reports whether a forward has the reservation already.
+func (v *View) IsReserved(b ForwardReserve) bool {
+	forwards := v.read().forwardsAt(bridgeAddress{b.NetworkID, b.MemberID, b.Address})
+	return slices.ContainsFunc(forwards, func(f *Forward) bool { return f.Reserved[b.Address] == b.Project })
+}
+
 // reservationsFor returns Forward.Reserved for a new or changed forward: what the stored ones have reserved of its targets.
 func (tx *readTx) reservationsFor(f *Forward) (reserved map[string]string) {
 	targets := f.Targets()

@@ -19,7 +19,7 @@ func TestForwardToANameOnABridgeAndAnOverlay(t *testing.T) {
 	t.Log("on an ordinary bridge")
 	one.sh("! "+addPort+"192.0.2.102 tcp 80 web", "add --create")
 	one.sh("! "+addPort+"192.0.2.102 tcp 80 web --create", "is on server2(?s).*--target server2")
-	one.sh(addPort+"192.0.2.102 tcp 80 web --create --target server2", "DHCP lease.*incus config device set web eth0 ipv4.address="+web)
+	one.sh(addPort+"192.0.2.102 tcp 80 web --create --target server2", "created$")
 	client.sh(fetch("192.0.2.102"), "^web ")
 	for target, problem := range map[string]string{
 		"wbe": "neither an IP address nor an instance", "10.9.0": "name of an instance, or an IP address", "bare": "has no NIC", "off": "incus wait off ipv4",

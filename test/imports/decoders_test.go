@@ -42,6 +42,7 @@ var unbounded = map[string][]string{
 	},
 	"a file that only the daemon writes": {
 		"internal/durable/durable.go", "internal/host/network/nic_record.go", "internal/host/network/retained.go",
+		"internal/host/network/targets.go",
 		"internal/host/proxy/record.go", "internal/host/storage/marker.go", "internal/localstore/file.go", "internal/localstore/hint.go",
 		"internal/raftstore/rollback.go", "internal/workload/failover/grace.go", "internal/workload/forwards/reconciler.go",
 		"internal/workload/instances/journal.go", "internal/cluster/mesh/service.go", "internal/cluster/merge/importer.go",

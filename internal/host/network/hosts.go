@@ -72,6 +72,9 @@ func (m *Manager) addHost(n NIC) error {
 	if err := errors.Join(m.claim(n), m.reclaimIPv6(n.Settings.Host)); err != nil {
 		return err
 	}
+	if err := m.claimTargets(n); err != nil {
+		return err
+	}
 	if err := m.writeHost(n); err != nil {
 		return err
 	}
@@ -111,8 +114,7 @@ func (m *Manager) Reserve(networkID, network string, hosts map[string]Host) erro
 	if err := errors.Join(os.WriteFile(file, []byte(text.String()), 0o644), os.Chmod(file, 0o644)); err != nil {
 		return err
 	}
-	m.servers.reload(networkID)
-	return nil
+	return m.reloadHosts(Host{NetworkID: networkID, Network: network})
 }
 
 // claim frees a NIC's static address if it is leased to a departed client. It fails if a plugged NIC holds the address,
@@ -153,7 +155,7 @@ func (m *Manager) pluggedHosts(network string) (map[string]bool, error) {
 	}
 	fields := map[string]bool{}
 	for _, file := range files {
-		if file.Name() == reservedFile {
+		if file.Name() == reservedFile || file.Name() == targetHostsFile {
 			continue
 		}
 		line, err := os.ReadFile(filepath.Join(m.hosts(network), file.Name()))
@@ -194,14 +196,16 @@ func (m *Manager) writeHost(n NIC) error {
 	if err := errors.Join(os.WriteFile(file, []byte(n.Settings.Host.line(n.HWAddr)), 0o644), os.Chmod(file, 0o644)); err != nil {
 		return err
 	}
-	m.reloadHosts(n.Settings.Host)
-	return nil
+	return m.reloadHosts(n.Settings.Host)
 }
 
-func (m *Manager) reloadHosts(h Host) {
-	if !h.Overlay {
-		m.servers.reload(h.NetworkID)
+// reloadHosts completes a change of the host files.
+func (m *Manager) reloadHosts(h Host) error {
+	if h.Overlay {
+		return nil
 	}
+	defer m.servers.reload(h.NetworkID)
+	return m.writeTargetHosts(h.Network)
 }
 
 // removeHost undoes addHost, and retains the leases of the interface.
@@ -216,7 +220,9 @@ func (m *Manager) removeHost(n NIC) error {
 	if err := os.Remove(filepath.Join(m.hosts(n.Settings.Host.Network), linkName(n, ""))); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	m.reloadHosts(n.Settings.Host)
+	if err := m.reloadHosts(n.Settings.Host); err != nil { // the next NIC repeats it before it is connected
+		m.cfg.Log.Warn("cannot reserve the targets of network forwards", "network", n.Settings.Host.Network, "err", err)
+	}
 	if m.retain(n) != nil { // for example on a full disk, which must not block the deletion of a container
 		return m.releaseLeasesOf(n.Settings.Host, n.HWAddr)
 	}

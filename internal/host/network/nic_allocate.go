@@ -62,6 +62,11 @@ func (m *Manager) allocateAddress(record *nicRecord) error {
 
 // pick returns the NIC's current address, or a free one. The caller holds the network's lock.
 func (m *Manager) pick(n NIC) (string, error) {
+	for _, t := range m.readTargets(n.Settings.Host.Network) {
+		if t.Client == n.HWAddr && inRanges(net.ParseIP(t.Address.String()), n.Settings.Pick) {
+			return t.Address.String(), nil
+		}
+	}
 	taken, err := m.taken(n)
 	if err != nil {
 		return "", err

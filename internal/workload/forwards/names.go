@@ -1,7 +1,6 @@
 package forwards
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -9,7 +8,6 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -28,7 +26,7 @@ type resolver struct {
 }
 
 // resolveNames returns the row of a forward, with an address for each target that names an instance in the project of ref.
-func resolveNames(ctx context.Context, view *raftstore.View, ref Ref, key state.ForwardKey, put api.NetworkForwardPut) (state.Forward, error) {
+func resolveNames(view *raftstore.View, ref Ref, key state.ForwardKey, put api.NetworkForwardPut) (state.Forward, error) {
 	f := state.Forward{ForwardKey: key, Description: put.Description, Config: maps.Clone(put.Config), Ports: slices.Clone(put.Ports)}
 	network, err := entities.NetworkRow(view, ref.Project, ref.Network)
 	if err != nil || network.Type != "bridge" || !network.Created {
@@ -39,12 +37,12 @@ func resolveNames(ctx context.Context, view *raftstore.View, ref Ref, key state.
 		return f, err
 	}
 	if target := f.Config[api.ForwardTargetKey]; target != "" {
-		if f.Config[api.ForwardTargetKey], err = r.resolve(ctx, target); err != nil {
+		if f.Config[api.ForwardTargetKey], err = r.resolve(target); err != nil {
 			return f, err
 		}
 	}
 	for n, port := range f.Ports {
-		if f.Ports[n].TargetAddress, err = r.resolve(ctx, port.TargetAddress); err != nil {
+		if f.Ports[n].TargetAddress, err = r.resolve(port.TargetAddress); err != nil {
 			return f, err
 		}
 	}
@@ -53,7 +51,7 @@ func resolveNames(ctx context.Context, view *raftstore.View, ref Ref, key state.
 
 // resolve returns the address for a target. An instance name has neither dots nor colons, so no text is both a name and an
 // address. Any text that is not a name is left for the command to validate.
-func (r *resolver) resolve(ctx context.Context, target string) (string, error) {
+func (r *resolver) resolve(target string) (string, error) {
 	name := strings.TrimSpace(target)
 	if api.ValidateInstanceName(name) != nil {
 		return target, nil
@@ -81,11 +79,10 @@ func (r *resolver) resolve(ctx context.Context, target string) (string, error) {
 			return nic.Address.String(), nil
 		}
 		if address := r.leaseOf(i, nic); address != "" {
-			support.Warn(ctx, []string{fmt.Sprintf("The address of %s is a DHCP lease, which may change; to keep it: %s", name, r.pinCommand(i, nic, address))})
 			return address, nil
 		}
 	}
-	hint := "give it a static one: " + r.pinCommand(i, nics[0], "ADDRESS")
+	hint := "give it a static one: " + r.pinCommand(i, nics[0])
 	if !r.network.IsOverlay() && r.listen.Is4() {
 		hint = fmt.Sprintf("start it and wait for its lease with incus wait %s ipv4, or %s", name, hint)
 	}
@@ -118,7 +115,7 @@ func (r *resolver) leaseOf(i *state.Instance, nic state.BridgedNIC) string {
 }
 
 // pinCommand returns the command that gives a NIC a static address.
-func (r *resolver) pinCommand(i *state.Instance, nic state.BridgedNIC, address string) string {
-	command := fmt.Sprintf("%s %s.address=%s", i.DeviceEditCommand(nic.Device), strings.ToLower(r.version()), address)
+func (r *resolver) pinCommand(i *state.Instance, nic state.BridgedNIC) string {
+	command := fmt.Sprintf("%s %s.address=ADDRESS", i.DeviceEditCommand(nic.Device), strings.ToLower(r.version()))
 	return command + api.ProjectFlag(i.Project)
 }

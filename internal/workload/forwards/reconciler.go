@@ -28,6 +28,8 @@ const (
 	refreshInterval = 30 * time.Second
 	// retryInterval is the time until a failed pass or a new announcement is repeated, or a stale view read again.
 	retryInterval = time.Second
+	// reserveTimeout limits the wait for the command that reserves a target.
+	reserveTimeout = 2 * time.Second
 )
 
 // A Reconciler applies the forwards to this host.
@@ -212,6 +214,9 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 		return err
 	}
 	var problems error
+	if current { // a stale view may lack a target, whose owner would then be forgotten
+		problems = r.keepTargets(ctx, view, all.Networks, p)
+	}
 	for _, id := range ids {
 		problems = errors.Join(problems, r.setRules(ctx, id, p.networks[id]))
 	}

@@ -154,7 +154,7 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 	case isOwn:
 		key.MemberID = owner.ID
 	}
-	if f, err = resolveNames(ctx, view, ref, key, put); err != nil {
+	if f, err = resolveNames(view, ref, key, put); err != nil {
 		return f, err
 	}
 	// An older member cannot be inspected. The leader rejects the command then, and names that member.
@@ -175,7 +175,7 @@ func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkFo
 		if err != nil {
 			return err
 		}
-		next, err := resolveNames(ctx, view, ref, f.ForwardKey, put)
+		next, err := resolveNames(view, ref, f.ForwardKey, put)
 		if err != nil {
 			return failed("updating", err)
 		}

@@ -1,11 +1,16 @@
 package forwards
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/host/network"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
@@ -18,6 +23,51 @@ func isDead(view *state.View, f *state.Forward, target string) bool {
 	}
 	_, isUsed := view.EndpointWith(f.NetworkID, target)
 	return !isUsed
+}
+
+// keepTargets keeps DHCP on some networks from giving the targets of a plan to other containers. An overlay needs no such help,
+// because the cluster allocates its addresses.
+func (r *Reconciler) keepTargets(ctx context.Context, view *raftstore.View, networkIDs []string, p plan) (problems error) {
+	for _, id := range networkIDs {
+		e, ok := view.Entity(id)
+		if !ok {
+			continue
+		}
+		var targets []netip.Addr
+		if !e.IsOverlay() {
+			targets = collect.Map(p.networks[id].rules, func(rule network.DNAT) netip.Addr { return rule.Target })
+		}
+		owned, err := r.host.KeepTargets(network.Network{ID: id, Name: e.Name}, targets)
+		problems = errors.Join(problems, err)
+		if len(owned) == 0 || !view.HasQuorum() || !view.Has(state.FeatureLeasedTargets) {
+			continue
+		}
+		if err := r.reserveLeases(ctx, view.View, e, owned); err != nil {
+			r.env.Log.Debug("cannot reserve the targets of forwards for their projects", "err", err) // repeated at the next refresh
+		}
+	}
+	return problems
+}
+
+// reserveLeases reserves the targets that instances have leased for their projects, so that no other project can configure them.
+func (r *Reconciler) reserveLeases(ctx context.Context, view *state.View, e *state.Entity, targets []network.Target) error {
+	member := r.env.Store.ID()
+	for _, i := range view.InstancesOn(member) {
+		for _, nic := range view.BridgedNICs(i, e, netip.IPv4Unspecified()) {
+			n := slices.IndexFunc(targets, func(t network.Target) bool { return t.Client == nic.HWAddr && t.Address.Is4() })
+			if n < 0 || nic.Address.IsValid() {
+				continue
+			}
+			body := state.ForwardReserve{NetworkID: e.ID, MemberID: member, Address: targets[n].Address.String(), Project: i.Project}
+			if view.IsReserved(body) {
+				continue
+			}
+			if err := r.env.ProposeWithin(ctx, reserveTimeout, state.KindForwardReserve, body, nil); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // describeTargets sets the fields of out that say where the targets of f lead.
