@@ -7,7 +7,7 @@ type NetworkACLRule struct {
 	// Action is allow, drop or reject.
 	Action string `json:"action" yaml:"action"`
 	// Source and Destination are lists of addresses, subnets, ranges and address sets ($NAME). The source of an ingress rule
-	// and the destination of an egress rule may also have names of ACLs, @internal and @external.
+	// and the destination of an egress rule may also have names of ACLs, @internal, @external and @internet.
 	Source      string `json:"source,omitempty" yaml:"source,omitempty"`
 	Destination string `json:"destination,omitempty" yaml:"destination,omitempty"`
 	// Protocol is tcp, udp, icmp4 or icmp6.
@@ -91,6 +91,6 @@ type NetworkAddressSet struct {
 	Project               string   `json:"project" yaml:"project"`
 }
 
-// TeamInternetRule is the description of the egress rule with which incus project create-team allows the internet. The doctor checks
-// that a rule with this description omits the members' addresses.
+// TeamInternetRule is the description of the egress rule with which incus project create-team allows the internet. If an allow rule
+// with this description lists addresses, the daemon omits the members' public subnets from them.
 const TeamInternetRule = "The internet, without private addresses and the members' subnets"

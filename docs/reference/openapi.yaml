@@ -11982,7 +11982,7 @@ components:
           description: '`protocol` is tcp, udp, icmp4 or icmp6.'
           type: string
         source:
-          description: '`source` and `destination` are lists of addresses, subnets, ranges and address sets ($NAME). The source of an ingress rule and the destination of an egress rule may also have names of ACLs, @internal and @external.'
+          description: '`source` and `destination` are lists of addresses, subnets, ranges and address sets ($NAME). The source of an ingress rule and the destination of an egress rule may also have names of ACLs, @internal, @external and @internet.'
           type: string
         source_port:
           description: '`source_port` and `destination_port` are lists of ports and ranges, such as "80,8000-8010".'

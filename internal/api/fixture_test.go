@@ -369,7 +369,8 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	snaps := snapshots.New(snapshots.Config{Env: env, Volumes: b.machine, Pool: pool, OnPurge: noBackups})
 	held := replication.NewReplicas(replication.Config{Env: env})
 	departures := moves.LoadDepartures(noDepartures{}, env.Log)
-	filters := acls.New(acls.Config{Env: env, Host: &b.filters, Peer: b.peer})
+	noAddresses := func() ([]netip.Prefix, error) { return nil, nil }
+	filters := acls.New(acls.Config{Env: env, Host: &b.filters, Addresses: noAddresses, Peer: b.peer})
 	runners := instances.NewContainers(instances.Config{
 		ACLs: filters, Audit: func(context.Context, api.AuditEntry, bool) {},
 		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,

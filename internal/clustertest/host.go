@@ -30,7 +30,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		ACLs:         &s.Hardware.ACLs,
 		Forwards:     &s.Hardware.Forwards,
 		Mesh:         noWireGuard{},
-		Addresses:    func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("2001:db8::1")}, nil },
+		Addresses:    func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix("2001:db8::1/64")}, nil },
 		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },
 		FindOverlaps: func([]network.Network, []network.Peer) ([]network.Overlap, error) { return nil, nil },
 		Runtime:      s.Containers,

@@ -52,7 +52,7 @@ type Host struct {
 	ACLs     acls.Host
 	Mesh     mesh.Host
 	// Addresses is network.HostAddresses.
-	Addresses func() ([]netip.Addr, error)
+	Addresses func() ([]netip.Prefix, error)
 	// CheckSubnets and FindOverlaps compare bridges with the host's routes; see package network.
 	CheckSubnets func(before, next network.Network, peers []network.Peer) (overlaps []string, err error)
 	FindOverlaps func(networks []network.Network, peers []network.Peer) ([]network.Overlap, error)

@@ -13,7 +13,7 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 		if !view.IsRestricted(p.Name) || view.ProjectUse(p.Name, "instances") == 0 {
 			continue
 		}
-		t := findings.Tenant{Project: p.Name, Foreign: view.ForeignAttachments(p.Name), Exposed: map[string][]string{}}
+		t := findings.Tenant{Project: p.Name, Foreign: view.ForeignAttachments(p.Name)}
 		isFiltered, _ := api.ParseBool(p.Config[state.FilteringKey]) // without the key, other NICs than those of bridges are possible
 		if p.Config["restricted.devices.proxy"] == "allow" {
 			t.Bypass = "restricted.devices.proxy"
@@ -26,9 +26,6 @@ func tenantsOf(view *state.View) (tenants []findings.Tenant) {
 				continue
 			}
 			policy, _ := view.ACLPolicyOf(e.Project, map[string]string{"type": "nic", "network": e.Name}) // after an error, it drops all
-			for _, acl := range policy.ACLs {
-				t.Exposed[acl.Name] = exposedAddresses(view, acl)
-			}
 			if view.IsClosed(p.Name) {
 				continue
 			}

@@ -133,6 +133,9 @@ func (tx *readTx) checkACLRule(project string, direction aclrule.Direction, text
 }
 
 func (tx *readTx) checkSubjects(project, field string, s aclrule.Subjects) error {
+	if s.Internet && !tx.has(FeatureInternetSubject) { // an older member rejects it too, as an unknown subject
+		return badRequest("Invalid %s: @internet needs the store format 6; finish the upgrade of the cluster", field)
+	}
 	for _, name := range s.ACLs {
 		if _, ok := tx.view().ACL(project, name); !ok {
 			return badRequest("Invalid %s: Invalid subject %q: no network ACL has that name, and an address set begins with $", field, name)

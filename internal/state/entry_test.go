@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -145,7 +146,8 @@ func samples() []sample {
 		{KindEntityDelete, 1, EntityDelete{ID: "e1", Expect: "hash"}},
 		{KindEntityReport, 1, EntityReport{ID: "e1", MemberID: "id1", Revision: 3, Status: EntityErrored, Reason: "disk full", Config: options, Gone: true, NotCreated: true, Kept: true, Failed: true}},
 		{KindOverlayReport, 1, OverlayReport{NetworkID: "e1", MemberID: "id1", Tunnel: Tunnel{Address: "192.0.2.1", MTU: 1500, Translated: true}}},
-		{KindHostAddresses, 1, HostAddresses{MemberID: "id1", Addresses: []string{"192.0.2.1"}}},
+		{KindHostAddresses, 1, HostAddresses{MemberID: "id1", Addresses: []string{"192.0.2.1"},
+			Subnets: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}},
 		{"network-acl.create", 1, ObjectCreate[ACL]{Row: acl}},
 		{"network-acl.update", 1, ObjectUpdate[ACL]{Row: acl, Expect: "hash"}},
 		{"network-acl.rename", 1, ObjectRename{Project: "default", Name: "web", NewName: "www"}},
@@ -308,7 +310,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindTokenIssue: "-mesh", KindMemberAdmit: "-mesh", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
-	KindLeaseChange:    "-timeout",
+	KindLeaseChange: "-timeout", KindHostAddresses: "-subnets",
 	KindInstanceCreate: "-attached", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
@@ -349,7 +351,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case strings.HasSuffix(path, ".scheduledPart"): // it is not encoded
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)
-	case v.Type() == reflect.TypeFor[time.Time]():
+	case v.Type() == reflect.TypeFor[time.Time](), v.Type() == reflect.TypeFor[netip.Prefix]():
 	case v.Kind() == reflect.Struct:
 		for i := range v.NumField() {
 			requireFilled(t, path+"."+v.Type().Field(i).Name, v.Field(i))

@@ -117,6 +117,7 @@ const (
 	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
 	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
 	FeatureInvitationExpiry  Feature = 6 // a certificate add token without an expiry gets one
+	FeatureInternetSubject   Feature = 6 // the subject @internet of ACLs, and HostAddresses.Subnets
 	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
 	FeatureLeasedTargets     Feature = 6 // the target of a forward is reserved for its project also if it is a DHCP lease

@@ -34,6 +34,12 @@ func (v *View) CheckIsolationKeys(config map[string]string) error {
 type HostAddresses struct {
 	MemberID  string   `json:"member_id"`
 	Addresses []string `json:"addresses"`
+	// Subnets has the subnets of the addresses, which ACLs do not take for the internet.
+	Subnets []netip.Prefix `json:"subnets,omitempty"`
+}
+
+func (h *HostAddresses) requires() Feature {
+	return requiredIf(len(h.Subnets) > 0, FeatureInternetSubject)
 }
 
 var hostAddressTable = &table[HostAddresses]{
@@ -47,6 +53,14 @@ var hostAddressTable = &table[HostAddresses]{
 func (v *View) HostAddresses(member string) []string {
 	if row, ok := hostAddressTable.get(v.txn, primary, member); ok {
 		return row.Addresses
+	}
+	return nil
+}
+
+// HostSubnets returns the subnets that a member has reported last.
+func (v *View) HostSubnets(member string) []netip.Prefix {
+	if row, ok := hostAddressTable.get(v.txn, primary, member); ok {
+		return row.Subnets
 	}
 	return nil
 }
@@ -66,6 +80,9 @@ func applyHostAddresses(tx *transaction, b *HostAddresses) (any, error) {
 		if a, err := netip.ParseAddr(text); err != nil || a.Zone() != "" {
 			return nil, badRequest("Not an IP address %.80q", text)
 		}
+	}
+	if len(b.Subnets) > len(b.Addresses) {
+		return nil, badRequest("The host has more subnets than addresses")
 	}
 	row := *b
 	hostAddressTable.put(tx, &row)

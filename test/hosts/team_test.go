@@ -55,9 +55,7 @@ func TestManualProjects(t *testing.T) {
 	m.before["Restrict another project"] = func() {
 		one.sh(enter+fetch("192.0.2.1"), "^outside ")
 		two.sh("ip address add 2001:db8:1::2/64 dev eth0 nodad", "")
-		one.await("incus cluster doctor 2>&1 || true", "lan_exposed.*2001:db8:1::2")
-		one.sh("incus network acl rule add shopnet egress action=reject destination=2001:db8:1::/64", "")
-		one.sh("! incus cluster doctor 2>&1 | grep lan_exposed", "")
+		one.await(enter+fetch("[2001:db8:1::1]")+" 2>&1 || true", "refused")
 		one.sh("incus project get shop limits.disk", "^512MiB$")
 		one.sh("incus project create-team big -s fast --image none -c limits.disk=1GiB 2>&1", "may use 1536MiB of the pool")
 		one.sh("incus delete --force near far --project shop; incus project create red -c restricted=true", "")
@@ -119,9 +117,6 @@ func TestTeamIsCreatedCompletelyOrNotAtAll(t *testing.T) {
 		"(?s)isolated bridge.*limits.memory=128MiB")
 	h.sh("incus create --empty web --project shop; incus config get web volatile.idmap.base --project shop", "[1-9][0-9]+$")
 	h.sh("! incus config set web security.idmap.isolated=false --project shop", "Non-isolated")
-
-	h.sh("ip address add 203.0.113.2/24 dev eth0", "")
-	h.await("incus cluster doctor 2>&1 || true", "lan_exposed.*203.0.113.2")
 
 	// The doctor reports a project that has lost its access.
 	h.sh(`incus project create-team blog --image none -c limits.disk= --quiet 2>/dev/null`, `^eyJ\S+$`)

@@ -95,7 +95,7 @@ func parseField(field, list string, direction Direction, isPeer bool) (Subjects,
 	switch {
 	case err != nil:
 		return s, fmt.Errorf("Invalid %s: %w", field, err)
-	case !isPeer && (len(s.ACLs) > 0 || s.Internal || s.External):
+	case !isPeer && (len(s.ACLs) > 0 || s.Internal || s.External || s.Internet):
 		return s, fmt.Errorf("Invalid %s: Named subjects not allowed in %q for %q rules", field, field, direction)
 	}
 	return s, nil

@@ -29,8 +29,8 @@ func TestRuleIsParsedIntoItsParts(t *testing.T) {
 	text := ruleOf("action=drop state=logged proto=tcp dport=80,90-91 dst=$a,$b")
 	text.Source = "10.0.0.9/23, fd00::1-fd00::3 ,web,$office,#internal,192.0.2.1"
 	r, err := Parse(Ingress, text)
-	const want = "{drop false true tcp {[10.0.0.0-10.0.1.255 fd00::1-fd00::3 192.0.2.1] [office] [web] true false} " +
-		"{[] [a b] [] false false}  80,90-91 -1 -1}"
+	const want = "{drop false true tcp {[10.0.0.0-10.0.1.255 fd00::1-fd00::3 192.0.2.1] [office] [web] true false false} " +
+		"{[] [a b] [] false false false}  80,90-91 -1 -1}"
 	if got := fmt.Sprint(r); err != nil || got != want || r.Terms() != 8 {
 		t.Errorf("got %s with %d terms, %v", got, r.Terms(), err)
 	}

@@ -64,6 +64,8 @@ type Subjects struct {
 	Sets, ACLs []string
 	// Internal stands for the NIC's own network, and External for all other addresses.
 	Internal, External bool
+	// Internet stands for the result of the function Internet. Command version 6 introduced it.
+	Internet bool
 }
 
 // IsAny reports whether the field of the rule is empty.
@@ -86,6 +88,8 @@ func ParseSubjects(list string) (Subjects, error) {
 			s.Internal = true
 		case entry == "@external" || entry == "#external":
 			s.External = true
+		case entry == "@internet":
+			s.Internet = true
 		case strings.HasPrefix(entry, "@"):
 			return Subjects{}, fmt.Errorf("Invalid subject %.80q: network peers are not supported; use @internal or @external", entry)
 		case ValidateName(name) != nil:
@@ -110,7 +114,7 @@ func ValidateName(name string) error {
 // names returns the number of subjects that are not literal addresses.
 func (s Subjects) names() int {
 	n := len(s.Sets) + len(s.ACLs)
-	for _, isSet := range []bool{s.Internal, s.External} {
+	for _, isSet := range []bool{s.Internal, s.External, s.Internet} {
 		if isSet {
 			n++
 		}

@@ -71,7 +71,6 @@ const (
 	ProjectsConnected Code = "projects_connected"
 	ProjectOpen       Code = "project_open"
 	ForeignNetwork    Code = "foreign_network"
-	LANExposed        Code = "lan_exposed"
 
 	RouteCaptured Code = "route_captured"
 	SubnetOverlap Code = "subnet_overlap"
@@ -115,7 +114,7 @@ func Codes() []Code {
 		ReplicaDegraded, DivergedCopy, Unprotected, ForwardDead, RouteCaptured, SubnetOverlap, TunnelBlocked, TunnelMTU, TunnelUnchecked,
 		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
-		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork, LANExposed,
+		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
 		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
 		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,

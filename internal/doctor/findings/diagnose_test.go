@@ -922,13 +922,6 @@ var cases = []struct {
 		[]string{"warning foreign_network"}, []string{"bluenet", "instance web"},
 	},
 	{
-		"a LAN that is newer than a team", 3,
-		func(e *Evidence) {
-			e.Tenants = []Tenant{{Project: "red", Exposed: map[string][]string{"rednet": {"2001:db8::4"}, "other": nil}}}
-		},
-		[]string{"warning lan_exposed"}, []string{"2001:db8::4", "acl rule add rednet"},
-	},
-	{
 		"a project that an upgrade has kept open", 3,
 		func(e *Evidence) {
 			e.OpenProjects = []OpenProject{{Project: "red", Networks: []string{"br0"}, Unfiltered: true}}

@@ -18,8 +18,6 @@ type Tenant struct {
 	Bypass string
 	// Foreign has, by network, the instances and profiles that are attached to an isolated network of other projects.
 	Foreign map[string][]string
-	// Exposed has, by ACL, the addresses of members that the ACL takes for the internet.
-	Exposed map[string][]string
 }
 
 // A TenantNetwork is a managed network.
@@ -43,7 +41,6 @@ type OpenProject struct {
 func (d *diagnosis) tenants() {
 	d.openProjects()
 	d.foreignNetworks()
-	d.exposedLANs()
 	d.connectedTenants()
 }
 
@@ -63,21 +60,6 @@ func (d *diagnosis) openProjects() {
 		}
 		d.add(api.SeverityNotice, ProjectOpen, nil, fmt.Sprintf("The restricted project %s %s", p.Project, strings.Join(effects, ", and ")),
 			"unless the project needs that, run "+strings.Join(commands, " and "))
-	}
-}
-
-// exposedLANs reports the subnets that members have gained since a team was created.
-func (d *diagnosis) exposedLANs() {
-	for _, t := range d.Tenants {
-		for _, acl := range slices.Sorted(maps.Keys(t.Exposed)) {
-			if len(t.Exposed[acl]) == 0 {
-				continue
-			}
-			d.add(api.SeverityWarning, LANExposed, nil,
-				fmt.Sprintf("The restricted project %s can reach the members' LAN at %s, which the ACL %s takes for the internet",
-					t.Project, firstNames(t.Exposed[acl]), acl),
-				fmt.Sprintf("run `incus network acl rule add %s egress action=reject destination=SUBNET` for each such subnet", acl))
-		}
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/config/aclrule"
 )
 
 // ACLs is the desired state of the network ACLs on this host; see DESIGN.md. The Manager keeps its maps and slices, so the
@@ -23,6 +24,8 @@ type ACLs struct {
 	// Rules has the ACLs, and AddressSets the entries of the address sets, by name.
 	Rules       map[string]ACL
 	AddressSets map[string][]string
+	// Internet has the addresses of the subject @internet.
+	Internet []aclrule.Range
 	// Networks has this host's managed bridges, by name.
 	Networks map[string]ACLNetwork
 	// MemberRules are the nftables rules that drop the forwarded packets of confined NICs for the members' hosts.

@@ -77,7 +77,7 @@ func (r *aclRuleset) addChecksum() {
 func (r *aclRuleset) enforces(desired *ACLs, p aclPort) bool {
 	differs := func(name string) bool {
 		return !reflect.DeepEqual(r.desired.Rules[name], desired.Rules[name]) ||
-			!reflect.DeepEqual(r.desired.AddressSets, desired.AddressSets)
+			!reflect.DeepEqual(r.desired.AddressSets, desired.AddressSets) || !slices.Equal(r.desired.Internet, desired.Internet)
 	}
 	return reflect.DeepEqual(r.ports.plugged[p.hostName], p) && !slices.ContainsFunc(p.policy.ACLs, differs)
 }

@@ -29,7 +29,7 @@ func (r *aclRuleset) subjectMatch(scope aclScope, f ipFamily, field string, s ac
 	if s.IsAny() {
 		return "", true, nil
 	}
-	if len(s.Sets)+len(s.ACLs) == 0 && !s.Internal && !s.External {
+	if len(s.Sets)+len(s.ACLs) == 0 && !s.Internal && !s.External && !s.Internet {
 		literal := f.literal(s.Ranges)
 		return fmt.Sprintf("%s %s %s ", f.header, field, literal), literal != "", nil
 	}
@@ -76,6 +76,9 @@ func (r *aclRuleset) resolve(bridge string, s aclrule.Subjects) ([]aclrule.Range
 	if s.External {
 		ranges = append(ranges, r.external(bridge)...)
 	}
+	if s.Internet {
+		ranges = append(ranges, r.desired.Internet...)
+	}
 	return ranges, nil
 }
 
@@ -103,19 +106,7 @@ func (r *aclRuleset) internal(bridge string) []aclrule.Range {
 func (r *aclRuleset) external(bridge string) []aclrule.Range {
 	n := r.desired.Networks[bridge]
 	inside := slices.Concat(r.internal(bridge), rangesOf(append(n.subnets(), netip.MustParsePrefix("fe80::/10"))))
-	var ranges []aclrule.Range
-	for _, all := range rangesOf([]netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}) {
-		next := all.First
-		for _, gap := range merge(inside, headerOf(all.First)) {
-			if next.Less(gap.First) {
-				ranges = append(ranges, aclrule.Range{First: next, Last: gap.First.Prev()})
-			}
-			next = gap.Last.Next()
-		}
-		if next.IsValid() {
-			ranges = append(ranges, aclrule.Range{First: next, Last: all.Last})
-		}
-	}
+	ranges := aclrule.Subtract(rangesOf([]netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}), inside)
 	hosts := slices.Clone(n.Hosts)
 	for _, gateway := range n.subnets() {
 		hosts = append(hosts, gateway.Addr())

@@ -98,9 +98,10 @@ func isolationRawRules(n Network) []string {
 }
 
 // HostAddresses returns the addresses at which other hosts may reach this one: all global ones outside the managed networks.
-func HostAddresses() ([]netip.Addr, error) {
+// Each has the prefix length of its subnet.
+func HostAddresses() ([]netip.Prefix, error) {
 	all, err := retryDump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
-	var addresses []netip.Addr
+	var addresses []netip.Prefix
 	for _, a := range all {
 		address := toAddr(a.IP)
 		if !address.IsGlobalUnicast() {
@@ -108,7 +109,8 @@ func HostAddresses() ([]netip.Addr, error) {
 		}
 		// Listing all interfaces would take time for each container.
 		if link, err := netlink.LinkByIndex(a.LinkIndex); err != nil || link.Attrs().Group != managedGroup {
-			addresses = append(addresses, address)
+			bits, _ := a.Mask.Size()
+			addresses = append(addresses, netip.PrefixFrom(address, min(bits, address.BitLen())))
 		}
 	}
 	return addresses, err

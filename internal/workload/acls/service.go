@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,9 @@ type Host interface {
 type Config struct {
 	controller.Env
 	Host Host
-	Peer peer.Transports
+	// Addresses is network.HostAddresses.
+	Addresses func() ([]netip.Prefix, error)
+	Peer      peer.Transports
 }
 
 // A Service reconciles this member's host with the ACLs. Its methods may be called from any goroutine.
@@ -91,7 +94,14 @@ func (s *Service) reconcile(ctx context.Context, repair bool) error {
 		return nil
 	}
 	s.applied = nil
-	if err := s.cfg.Host.SetACLs(ctx, planFor(view.View, s.cfg.Store.ID())); err != nil {
+	plan := planFor(view.View, s.cfg.Store.ID())
+	var own []netip.Prefix
+	var ownErr error
+	if len(plan.Rules) > 0 {
+		own, ownErr = s.cfg.Addresses() // a failure must not delay the rules; the view has the last report
+		excludeLANs(&plan, lansOf(view.View, own))
+	}
+	if err := errors.Join(s.cfg.Host.SetACLs(ctx, plan), ownErr); err != nil {
 		return err
 	}
 	s.applied = view.View

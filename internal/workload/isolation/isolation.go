@@ -5,7 +5,7 @@
 // cluster state; package network installs them with the bridge.
 //
 // Package acls needs the same addresses for the NICs of closed projects.
-// Public addresses are reported even if no network is isolated, because package egress needs them.
+// Public addresses are reported even if no network is isolated, because package egress and the ACLs need them.
 package isolation
 
 import (
@@ -33,7 +33,7 @@ type Config struct {
 	Env controller.Env
 	// SetChain and Addresses are network.Manager.SetChain and network.HostAddresses.
 	SetChain  func(ctx context.Context, c network.Chain) error
-	Addresses func() ([]netip.Addr, error)
+	Addresses func() ([]netip.Prefix, error)
 }
 
 // Run maintains the rules, and reports this host's addresses, until ctx ends. The rules stay afterwards.
@@ -86,7 +86,7 @@ func (r *reconciler) removeChain(ctx context.Context, chain network.Chain) error
 	return err
 }
 
-// report proposes this host's addresses if they have changed. On a standalone server, only the doctor needs them.
+// report proposes this host's addresses if they have changed. On a standalone server, the report only wakes the ACLs' loop.
 func (r *reconciler) report(ctx context.Context, view *state.View) error {
 	isolates := len(isolatedBridges(view)) > 0 || view.Cluster().Enabled && len(view.ClosedProjects()) > 0
 	if !view.Cluster().Enabled && !isolates || !view.Has(state.FeatureIsolation) {
@@ -98,14 +98,21 @@ func (r *reconciler) report(ctx context.Context, view *state.View) error {
 	}
 	body := state.HostAddresses{MemberID: r.Env.Store.ID()}
 	known := view.HostAddresses(body.MemberID)
-	for _, a := range addresses {
+	for _, subnet := range addresses {
+		a := subnet.Addr()
 		// A known address stays, because the local view may be too old to show an isolated network.
 		if isolates || egress.IsPublic(a) || slices.Contains(known, a.String()) {
 			body.Addresses = append(body.Addresses, a.String())
+			body.Subnets = append(body.Subnets, subnet.Masked())
 		}
 	}
 	slices.Sort(body.Addresses)
-	if slices.Equal(body.Addresses, known) {
+	slices.SortFunc(body.Subnets, netip.Prefix.Compare)
+	body.Subnets = slices.Compact(body.Subnets)
+	if !view.Has(state.FeatureInternetSubject) {
+		body.Subnets = nil
+	}
+	if slices.Equal(body.Addresses, known) && slices.Equal(body.Subnets, view.HostSubnets(body.MemberID)) {
 		return nil
 	}
 	return r.Env.ProposeWithin(ctx, storeTimeout, state.KindHostAddresses, body, nil)

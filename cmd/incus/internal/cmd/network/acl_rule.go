@@ -19,7 +19,7 @@ const ruleHelp = `The direction is ingress, towards the instance, or egress. An 
   action                         allow, drop or reject; required
   state                          enabled (default), disabled or logged
   source, destination            addresses, subnets, ranges and address sets ($NAME); in an ingress source or
-                                 an egress destination also names of ACLs, @internal and @external
+                                 an egress destination also names of ACLs, @internal, @external and @internet
   protocol                       tcp, udp, icmp4 or icmp6
   source_port, destination_port  ports and ranges, such as 80,8000-8010
   icmp_type, icmp_code           0 to 255

@@ -3,7 +3,6 @@ package project
 import (
 	"context"
 	"math"
-	"net/netip"
 	"slices"
 
 	"incusd/api"
@@ -12,7 +11,6 @@ import (
 
 // teamHosts describes the servers that can run a team's containers.
 type teamHosts struct {
-	subnets []netip.Prefix
 	// poolSize is the size of the team's pool where it is smallest, in bytes.
 	poolSize int64
 }
@@ -31,23 +29,18 @@ func inspectHosts(ctx context.Context, c *client.Client, pool string, clustered 
 			continue
 		}
 		if err := hosts.add(ctx, c.WithTarget(m.ServerName), pool); err != nil {
-			return nil, api.Errorf(api.AsError(err).Reason, "Cannot read the subnets and the pool of member %q: %v", m.ServerName, err).
-				WithHint("the team's ACL and limits depend on them; repair that member with incus cluster doctor, or remove it")
+			return nil, api.Errorf(api.AsError(err).Reason, "Cannot read the pool of member %q: %v", m.ServerName, err).
+				WithHint("the team's disk limit depends on it; repair that member with incus cluster doctor, or remove it")
 		}
 	}
 	return hosts, nil
 }
 
 func (h *teamHosts) add(ctx context.Context, server *client.Client, pool string) error {
-	subnets, err := hostSubnets(ctx, server)
-	if err != nil {
-		return err
-	}
 	resources, err := server.StoragePoolResources(ctx, pool)
 	if err != nil {
 		return err
 	}
-	h.subnets = append(h.subnets, subnets...)
 	h.poolSize = min(h.poolSize, int64(resources.Space.Total))
 	return nil
 }

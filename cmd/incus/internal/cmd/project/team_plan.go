@@ -44,7 +44,7 @@ func (t *team) plan(ctx context.Context) error {
 	if err := t.warnOfOverbooking(ctx, hosts.poolSize); err != nil {
 		return err
 	}
-	t.acl = teamACL(t.name, hosts.subnets)
+	t.acl = teamACL(t.name)
 	t.networkConfig = api.ConfigMap{"security.isolated": "true", "security.acls": t.network}
 	if clustered {
 		t.networkConfig["bridge.mode"] = "overlay"

@@ -1,4 +1,4 @@
-package project
+package aclrule
 
 import (
 	"net/netip"
@@ -20,16 +20,12 @@ func FuzzInternetExcludesExactlyTheLocalSubnets(f *testing.F) {
 		if !lan.IsValid() || !a.IsValid() || a.Zone() != "" {
 			return
 		}
-		isIn := func(list string) bool {
-			return slices.ContainsFunc(strings.Fields(list), func(text string) bool { return netip.MustParsePrefix(text).Contains(a) })
+		isIn := func(ranges []Range) bool {
+			return slices.ContainsFunc(ranges, func(r Range) bool { return !a.Less(r.First) && !r.Last.Less(a) })
 		}
-		ranges := internetWithout([]netip.Prefix{lan, lan})
-		allowed := slices.ContainsFunc(ranges, func(text string) bool {
-			first, last, _ := strings.Cut(text, "-")
-			return !a.Less(netip.MustParseAddr(first)) && !netip.MustParseAddr(last).Less(a)
-		})
-		if want := isIn(internetSubnets) && !isIn(localSubnets) && !lan.Contains(a); allowed != want {
-			t.Errorf("without %s, %s is allowed: %t: %q", lan, a, allowed, ranges)
+		ranges := Internet([]Range{RangeOf(lan), RangeOf(lan)})
+		if want := isIn(unicast) && !isIn(local) && !lan.Contains(a); isIn(ranges) != want {
+			t.Errorf("without %s, %s should be allowed: %t: %q", lan, a, want, ranges)
 		}
 	})
 }
