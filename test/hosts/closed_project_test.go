@@ -137,3 +137,72 @@ func TestRestrictedProjectReachesOnlyItselfAndTheOutside(t *testing.T) {
 	one.sh(red.enter+fetch(near.address)+"; "+red.enter+fetch("192.0.2.102"), "(?s)^near .*outside ")
 	one.sh("incus cluster doctor 2>&1 || true", "project_open.*default.*br0, ov0")
 }
+
+// The project default is the tenant, with red on the bridge br0, far on the overlay ov0, and web on the overlay ov1, which has an
+// ACL. The project other has near, remote and service on the same networks. Those on br0 run on server1, and the others on server2.
+//
+//test:long
+func TestConfinedNICsBesideACLsAndForwards(t *testing.T) {
+	one, two := twoMembers(t)
+	outside := one.outside()
+	one.sh(`incus network acl create front; for d in ingress egress; do incus network acl rule add front $d action=allow; done
+		incus network set br0 ipv4.address=10.9.0.1/25
+		incus network create ov0 bridge.mode=overlay ipv4.address=10.9.0.129/26 ipv4.nat=true ipv6.address=none
+		incus network create ov1 bridge.mode=overlay ipv4.address=10.9.0.193/26 ipv4.nat=true ipv6.address=none security.acls=front
+		incus project create other -c features.images=false -c features.profiles=false; incus project switch other
+		incus launch tiny near -n br0 --target server1; incus launch tiny remote -n ov0 --target server2
+		incus launch tiny service -n ov1 --target server2
+		incus network forward port add ov1 192.0.2.101 tcp 81 service 80 --create --target server1`, "")
+	t.Cleanup(func() {
+		one.await("incus delete --force near remote service --project other && echo deleted", "deleted$")
+	})
+	two.incus("project", "switch", "other")
+	near, remote, service := one.serveWeb("near"), two.serveWeb("remote"), two.serveWeb("service")
+	two.incus("project", "switch", "default")
+	one.sh(`mac=$(incus config get near volatile.eth0.hwaddr); incus project switch default
+		incus launch tiny red -n br0 --target server1; incus launch tiny far -n ov0 -d eth0,hwaddr=$mac --target server2
+		incus launch tiny web -n ov1 --target server2
+		incus network forward port add ov1 192.0.2.101 tcp 80 web --target server1`, "")
+	red, far, web := one.serveWeb("red"), two.serveWeb("far"), two.serveWeb("web")
+	linkLocal := one.await(near.enter+"ip -6 address show dev eth0 | grep -o 'fe80[0-9a-f:]*'", "^fe80")
+	pingNear := red.enter + "busybox ping -6 -c1 -W2 " + linkLocal + "%eth0"
+	one.await(pingNear, " 0% packet loss")
+	one.sh("incus project set default restricted=true restricted.cluster.target=allow", "")
+
+	t.Log("the link-local address of far does not open near, which has the same one on another bridge")
+	one.requireClosed(pingNear, red.enter+"busybox ping -c1 -W2 "+service.address)
+
+	t.Log("routed traffic within each project")
+	one.await(red.enter+fetch(web.address), "^web ")
+	one.await(near.enter+fetch(service.address), "^service ")
+	two.await(far.enter+fetch(web.address), "^web ")
+	two.await(web.enter+fetch(far.address), "^far ")
+	two.await(remote.enter+fetch(service.address), "^service ")
+	two.await(service.enter+fetch(remote.address), "^remote ")
+
+	t.Log("a neighbor of a confined NIC cannot send from an address of the network with the ACL")
+	const pings = "awk '/^Icmp: [0-9]/ { print $10 }' /proc/net/snmp"
+	for h, neighbor := range map[*host]webServer{one: near, two: remote} {
+		before := two.sh(web.enter+pings, "")
+		h.sh(neighbor.enter+"ip address add "+service.address+"/32 dev lo", "")
+		h.requireClosed(neighbor.enter + "busybox ping -c2 -W1 -I " + service.address + " " + web.address)
+		two.sh(web.enter+pings, "^"+before+"$")
+		h.sh(neighbor.enter+"ip address delete "+service.address+"/32 dev lo", "")
+	}
+
+	t.Log("a rule on the client holds for a confined target, and for a confined client")
+	outside.await(fetch("192.0.2.101"), "^web ")
+	one.await(red.enter+fetch("192.0.2.101:81"), "^service ")
+	two.await(far.enter+fetch("192.0.2.101:81"), "^service ")
+	one.sh("incus network acl rule add front ingress action=reject source=192.0.2.1,"+red.address, "")
+	outside.sh(reach("192.0.2.101"), "refused")
+	one.sh(red.enter+reach("192.0.2.101:81"), "refused")
+	one.sh(red.enter+reach(web.address), "refused")
+	one.sh(near.enter+fetch("192.0.2.101"), "^web ")
+
+	t.Log("without NAT, the packets of the network with the ACL cross the other overlay with their own source")
+	one.sh("incus network set ov1 ipv4.nat=false; incus stop --force far; incus move far --target server1; incus start far", "")
+	far = one.serveWeb("far")
+	two.await(web.enter+fetch(far.address), seen("far", web.address))
+	two.await(service.enter+fetch(remote.address), seen("remote", service.address))
+}

@@ -2,6 +2,7 @@ package network
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"incusd/internal/collect"
@@ -61,17 +62,22 @@ func (r *aclRuleset) projectChain(project string, direction aclrule.Direction) s
 		return name
 	}
 	var own []aclrule.Range
+	linkLocal := map[string]string{} // on another bridge, the same address may be that of another project's NIC
 	for _, p := range r.ports.list() {
 		if p.policy.Project != project {
 			continue
 		}
 		for _, a := range p.addresses {
-			own = append(own, aclrule.Range{First: a, Last: a})
+			if a.IsLinkLocalUnicast() {
+				linkLocal[fmt.Sprintf("%q . %s", p.bridge, a)] = "accept"
+			} else {
+				own = append(own, aclrule.Range{First: a, Last: a})
+			}
 		}
 	}
-	field, other := "daddr", "goto confined.outside"
+	link, field, other := "oifname", "daddr", "goto confined.outside"
 	if direction == aclrule.Ingress {
-		field, other = "saddr", resetUnknownTCP
+		link, field, other = "iifname", "saddr", resetUnknownTCP
 	}
 	var rules []string
 	for _, f := range ipFamilies {
@@ -79,6 +85,42 @@ func (r *aclRuleset) projectChain(project string, direction aclrule.Direction) s
 		r.sets[set] = nftSet{keyType: f.keyType, ranges: f.elements(own)}
 		rules = append(rules, fmt.Sprintf("%s %s @%s accept", f.header, field, set.name))
 	}
-	r.addChain(r.inet, name, "", append(rules, other)...)
+	local := chainID{r.inet, "project.local." + digest(project)}
+	r.sets[local] = nftSet{keyType: "ifname . ipv6_addr", verdicts: linkLocal}
+	r.addChain(r.inet, name, "", append(rules, fmt.Sprintf("%s . ip6 %s vmap @%s", link, field, local.name), other)...)
 	return name
+}
+
+// unverifiedSources covers the packets that have a source in a network with ACLs, and arrive on a bridge that is filtered only for
+// its confined NICs. The other NICs there can forge any address, so the bridge is treated like an unfiltered one: transit has the
+// matches of transitMatches, and spoofed the rules that drop the rest. Packets for a confined NIC stay tracked, so that it can reply.
+func (r *aclRuleset) unverifiedSources(f ipFamily) (transit, spoofed []string) {
+	var protected []netip.Prefix
+	for _, name := range r.withACLs {
+		protected = append(protected, r.desired.Networks[name].subnets()...)
+	}
+	sources := f.literal(rangesOf(protected))
+	for _, name := range r.bridges {
+		if sources == "" || slices.Contains(r.withACLs, name) {
+			continue
+		}
+		n := r.desired.Networks[name]
+		match := fmt.Sprintf("iifname %q %s saddr %s", name, f.header, sources)
+		own := rangesOf(n.subnets())
+		if !isOverlay(Network{Config: n.Config}) || f.literal(own) == "" {
+			spoofed = append(spoofed, match+" drop")
+			continue
+		}
+		spoofed = append(spoofed, fmt.Sprintf("%s %s daddr != %s drop", match, f.header, f.literal(own)))
+		var confined []aclrule.Range
+		for _, p := range collect.Filter(r.ports.list(), func(p aclPort) bool { return p.bridge == name }) {
+			for _, a := range p.addresses {
+				confined = append(confined, aclrule.Range{First: a, Last: a})
+			}
+		}
+		if neighbors := f.literal(aclrule.Subtract(own, confined)); neighbors != "" {
+			transit = append(transit, fmt.Sprintf("%s %s daddr %s", match, f.header, neighbors))
+		}
+	}
+	return transit, spoofed
 }

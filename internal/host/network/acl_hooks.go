@@ -29,7 +29,8 @@ var linkRules = []string{
 func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...string) *aclRuleset {
 	r := &aclRuleset{
 		inet: "inet " + table, netdev: "netdev " + table, group: logGroup(table), chains: map[chainID]chain{}, sets: map[chainID]nftSet{},
-		desired: desired, bridges: desired.filtered(nics), ports: desired.ports(nics), unresolved: map[string]bool{}, strict: strict,
+		desired: desired, bridges: desired.filtered(nics), withACLs: desired.withACLs(nics), ports: desired.ports(nics),
+		unresolved: map[string]bool{}, strict: strict,
 	}
 	if len(r.bridges) == 0 {
 		return r
@@ -40,7 +41,7 @@ func renderACLs(table string, desired *ACLs, nics map[string]NIC, strict ...stri
 		}
 	}
 	ports := collect.Map(slices.Sorted(maps.Keys(r.ports.plugged)), func(hostName string) aclPort { return r.ports.plugged[hostName] })
-	r.addHooks(ports, desired.withACLs(nics))
+	r.addHooks(ports)
 	r.addVouching()
 	for _, direction := range []aclrule.Direction{aclrule.Egress, aclrule.Ingress} {
 		r.addDispatch(string(direction), direction, ports, func(p aclPort) string {
@@ -68,7 +69,7 @@ func (r *aclRuleset) addChain(table, name, hook string, rules ...string) {
 }
 
 // addHooks adds the base chains of the inet table. Egress and ingress have separate ones, so that both must accept a packet.
-func (r *aclRuleset) addHooks(ports []aclPort, withACLs []string) {
+func (r *aclRuleset) addHooks(ports []aclPort) {
 	var quoted, trusted []string
 	var subnets, overlays []netip.Prefix
 	var dns, spoofed, transit, keepSource, notFromNIC, notToNIC []string
@@ -78,7 +79,9 @@ func (r *aclRuleset) addHooks(ports []aclPort, withACLs []string) {
 		subnets = append(subnets, n.subnets()...)
 		if isOverlay(Network{Config: n.Config}) {
 			trusted = append(trusted, fmt.Sprintf("%q", HostLink(name)))
-			overlays = append(overlays, n.subnets()...)
+			if slices.Contains(r.withACLs, name) {
+				overlays = append(overlays, n.subnets()...)
+			}
 		}
 		if DHCPRanges(n.Config) != "" { // a request without an address meets no egress policy, so only the host may receive it
 			spoofed = append(spoofed, fmt.Sprintf("ip saddr 0.0.0.0 iifname %q drop", name))
@@ -100,6 +103,8 @@ func (r *aclRuleset) addHooks(ports []aclPort, withACLs []string) {
 			keepSource = append(keepSource,
 				fmt.Sprintf("meta iif 0 oifname %s %[2]s saddr %[3]s snat %[2]s to %[2]s saddr", bridges, f.header, own))
 		}
+		crossing, forged := r.unverifiedSources(f)
+		transit, spoofed = append(transit, crossing...), append(spoofed, forged...)
 		// No policy applies to these packets. Among them are those of the tunnels, which never count as established.
 		notFromNIC = append(notFromNIC, fmt.Sprintf("%s iifname != %s accept", fromOutside, bridges))
 		notToNIC = append(notToNIC, fmt.Sprintf("%s oifname != %s accept", toOutside, bridges))
@@ -121,8 +126,8 @@ func (r *aclRuleset) addHooks(ports []aclPort, withACLs []string) {
 	r.addChain(r.inet, "forward.ingress", "type filter hook forward priority -5",
 		slices.Concat([]string{established, "jump link"}, r.vouchedRules(ports), []string{"goto ingress"})...)
 	input := slices.Concat([]string{established}, notFromNIC, []string{"jump link"})
-	if len(withACLs) > 0 {
-		input = append(input, "iifname "+anyOf(collect.Map(withACLs, strconv.Quote))+" jump services")
+	if len(r.withACLs) > 0 {
+		input = append(input, "iifname "+anyOf(collect.Map(r.withACLs, strconv.Quote))+" jump services")
 	}
 	r.addChain(r.inet, "input", "type filter hook input priority -5", append(input, "goto egress")...)
 	r.addChain(r.inet, "services", "", append(dns,

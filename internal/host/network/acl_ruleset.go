@@ -22,8 +22,9 @@ type aclRuleset struct {
 	sets   map[chainID]nftSet
 
 	desired *ACLs
-	bridges []string
-	ports   aclPorts
+	// bridges has the filtered bridges, and withACLs those of them on which the addresses of all NICs are filtered.
+	bridges, withACLs []string
+	ports             aclPorts
 	// strict is aclState.strict.
 	strict []string
 	// unresolved has the reasons for which policies drop everything.

@@ -88,11 +88,11 @@ func addVerdicts(verdicts map[string]map[string]string, p aclPort, verdict strin
 	}
 }
 
-// masqueradedSubnets returns the subnets with outbound NAT, except those of filtered overlays, which the chain "source" exempts.
+// masqueradedSubnets returns the subnets with outbound NAT, except those of overlays with ACLs, which the chain "source" exempts.
 func (r *aclRuleset) masqueradedSubnets() (subnets []netip.Prefix) {
 	for _, name := range slices.Sorted(maps.Keys(r.desired.Networks)) {
 		n := r.desired.Networks[name]
-		if isOverlay(Network{Config: n.Config}) && slices.Contains(r.bridges, name) {
+		if isOverlay(Network{Config: n.Config}) && slices.Contains(r.withACLs, name) {
 			continue
 		}
 		for _, family := range []string{"ipv4", "ipv6"} {
