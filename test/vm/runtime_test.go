@@ -40,6 +40,18 @@ func TestSystemdBootsConfined(t *testing.T) {
 	}
 }
 
+func TestSystemdBootsWithAHostDirectoryThatDeniesSetuidFiles(t *testing.T) {
+	g := newServer(t, "zfs")
+	g.serveImages()
+	g.sh("rm -rf /srv/data; mkdir -p /srv/data/{upper,work}")
+	g.runContainer("13", "images:debian/13 c --volume /srv/data:/data", func(g *guest) {
+		g.booted("c")
+		g.fails("incus exec c -- sh -c 'echo >/data/file; chmod 4755 /data/file'", "not permitted")
+		g.fails("incus exec c -- mount -t overlay -o lowerdir=/usr/bin,upperdir=/data/upper,workdir=/data/work,userxattr o /mnt", "mount")
+		g.says("incus exec c -- mount -t tmpfs t /mnt; find /srv/data -perm /6000", "^$")
+	})
+}
+
 func TestRuntime(t *testing.T) {
 	g := newServer(t, "dir")
 	g.runContainer("limits", "tiny c -c limits.cpu=1 -c limits.memory=64MiB -c limits.processes=20 -c limits.memory.swap=false", func(g *guest) {
