@@ -286,7 +286,8 @@ func (b *browser) requireNoErrors() {
 	var lines []struct{ Source, Message string }
 	b.check(b.Do("POST", "/se/log", object{"type": "browser"}, &lines))
 	for _, line := range slices.Compact(lines) {
-		if line.Source != "network" { // refusals of the API are shown on the page
+		isSlowTerminal := strings.Contains(line.Message, "task queue exceeded allotted deadline") // xterm.js, on a busy host
+		if line.Source != "network" && !isSlowTerminal { // refusals of the API are shown on the page
 			b.t.Errorf("the browser says: %+v", line)
 		} else if b.t.Failed() {
 			b.t.Log(line.Message)
