@@ -121,7 +121,7 @@ func TestEveryViewIsAccessibleAndFitsTheScreen(t *testing.T) {
 		"source=10.7.0.0/24,@internal")
 	s.Incus("network", "forward", "port", "add", "net0", "192.0.2.50", "tcp", "80,443", "10.7.0.9", "--create")
 	s.Incus("launch", "tiny", "online", "--network", "net0")
-	s.Incus("wait", "online", "ipv4")
+	s.Incus("wait", "online", "ipv4", "--timeout", "60")
 	i.visit("")
 	i.tour("network", `containers 10\.7\.0\.`, "networks long-text", "networks/net0 online", "forwards 80,443",
 		"forwards/net0/192.0.2.50/m1 Target port", "acls long-text", "acls/default/database 5432")

@@ -2,7 +2,9 @@ package web
 
 import (
 	"context"
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -22,7 +24,7 @@ const markup = `<img src=x onerror=alert(1)>`
 // member is a witness.
 func newCluster(t *testing.T, members, n int) []*servers.Server {
 	servers.NeedContainers(t)
-	t.Cleanup(func() { deleteBridges(t) }) // after the daemons have stopped
+	t.Cleanup(func() { clearNetwork(t) }) // after the daemons have stopped
 	all := servers.New(t, binaries.Dir, n)
 	first := all[0]
 	servers.Form(all[:1])
@@ -47,10 +49,14 @@ func newCluster(t *testing.T, members, n int) []*servers.Server {
 	return all
 }
 
-// deleteBridges deletes the interfaces of managed networks, which outlive their daemon, from the tests' network namespace.
-func deleteBridges(t *testing.T) {
+// clearNetwork deletes the interfaces and firewall rules of managed networks, which outlive their daemon, from the tests' network
+// namespace.
+func clearNetwork(t *testing.T) {
 	if !ownnet.Inside() {
 		return
+	}
+	if said, err := exec.Command("nft", "flush", "ruleset").CombinedOutput(); err != nil && !errors.Is(err, exec.ErrNotFound) {
+		t.Errorf("flush the ruleset: %v: %s", err, said)
 	}
 	links, err := netlink.LinkList()
 	if err != nil {

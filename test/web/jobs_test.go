@@ -161,7 +161,7 @@ func cloneWithVolume(s *servers.Server, b *browser) {
 func publishPorts(s *servers.Server, b *browser) {
 	s.Incus("launch", "tiny", "web", "--network", "net0")
 	s.Incus("create", "tiny", "unplugged")
-	s.Incus("wait", "web", "ipv4")
+	s.Incus("wait", "web", "ipv4", "--timeout", "60")
 	const forwards = "network forward list net0 -c lp -f csv"
 	b.visit("containers")
 	b.enter("[type=search]", strings.Fields(s.Incus("list", "web", "-c", "4", "-f", "csv"))[0])
