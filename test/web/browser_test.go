@@ -287,7 +287,7 @@ func (b *browser) requireNoErrors() {
 	b.check(b.Do("POST", "/se/log", object{"type": "browser"}, &lines))
 	for _, line := range slices.Compact(lines) {
 		isSlowTerminal := strings.Contains(line.Message, "task queue exceeded allotted deadline") // xterm.js, on a busy host
-		if line.Source != "network" && !isSlowTerminal { // refusals of the API are shown on the page
+		if line.Source != "network" && !isSlowTerminal {                                          // refusals of the API are shown on the page
 			b.t.Errorf("the browser says: %+v", line)
 		} else if b.t.Failed() {
 			b.t.Log(line.Message)
