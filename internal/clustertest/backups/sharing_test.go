@@ -1,6 +1,7 @@
 package backups_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -54,34 +55,19 @@ func TestRestoreKeepsSafeguardsAndNamesTheDevicesThatItDetaches(t *testing.T) {
 	})
 }
 
-func TestRestoreOfAFormerCopyFillsItsOwnVolumeAndLeavesTheOriginals(t *testing.T) {
+func TestRestoreOfAFormerCopyDoesNotAdviseARollbackOfTheOriginal(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		source := api.InstanceSource{Type: "copy", Source: "web", SharedDisks: []string{"data"}}
 		c.must(c.first.Run(c.Context(), "POST", "/1.0/instances", api.InstancesPost{Name: "twin", Source: source}))
 		b := c.backUp("twin")
-		c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "twin-data"}, nil))
-		disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "twin-data", "path": "/data"}
+		c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "own"}, nil))
+		disk := api.ConfigMap{"type": "disk", "pool": "local", "source": "own", "path": "/data"}
 		c.must(c.first.Do(c.Context(), "PATCH", "/1.0/instances/twin", map[string]any{"devices": map[string]any{"data": disk}}, nil))
 
-		c.write("web", "data", "two")
-		for _, post := range []api.OffsiteRestorePost{{}, {DiskOnly: true}, {Overwrite: b.SubjectID}} {
-			c.write("twin", "twin-data", "three")
-			post.Replace = true
-			c.must(c.restore(b, post))
-			c.requireContent("twin", "twin-data", "one one")
-			c.requireContent("web", "data", "two two")
-			if source := fixture.InstanceRow(c.first, "twin").Devices["data"]["source"]; source != "twin-data" {
-				t.Fatalf("the disk mounts %q", source)
-			}
-		}
-
-		t.Log("a volume of another name may have unrelated data")
-		c.must(c.first.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: "other"}, nil))
-		disk["source"] = "other"
-		c.must(c.first.Do(c.Context(), "PATCH", "/1.0/instances/twin", map[string]any{"devices": map[string]any{"data": disk}}, nil))
-		c.write("twin", "other", "four")
+		var warnings []string
+		c.api = c.first.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
 		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
-		c.requireContent("twin", "other", "one four")
+		fixture.RequireMentions(t, fmt.Errorf("%q", warnings), "belongs to another instance", "--volume local/data "+b.ID[:8]+" --as NAME")
 	})
 }

@@ -202,7 +202,7 @@ func TestRefreshReplacesTheVolumesOfTheCopyAndNeverAttachesThoseOfItsSource(t *t
 		c.launch("c2", "test-data")
 		fixture.RequireMentions(t, c.refresh(post), "would overwrite", `"c2"`)
 		c.setDevice("test", "data", api.ConfigMap{"type": "none"})
-		fixture.RequireMentions(t, c.refresh(post), `has no volume "test-data" as its disk "data"`)
+		fixture.RequireMentions(t, c.refresh(post), `has no volume "test-data" as its disk "data"`, "-d data,source=data")
 	})
 }
 

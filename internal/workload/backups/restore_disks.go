@@ -105,10 +105,6 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 	if !exists {
 		return r.addNewVolume(ctx, view, from)
 	}
-	if successor, ok := r.findSuccessor(view.View, from, row); ok {
-		warn(ctx, "the volume %+q belongs to another instance now, so its backup goes into %+q", row.Name, successor.Name)
-		row = successor
-	}
 	if err := r.checkHere(view.View, row); err != nil && r.keepsSettings {
 		return nil, nil
 	} else if err != nil {
@@ -126,15 +122,15 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 	case replacesInstance && view.Mounts(r.existing, row):
 		r.replaced[row.ID] = r.volume(from)
 	case replacesInstance && len(view.OtherUsers(row, r.existing.ID)) > 0:
-		const format = "the volume %+q belongs to another instance now, and is not restored; " +
+		const format = "the volume %+q belongs to another instance now, so neither it nor the volume in its place is restored; " +
 			"to get its backup: incus backup restore --volume %s/%s %.8s --as NAME"
 		warn(ctx, format, row.Name, row.Pool, row.Name, r.backup.ID)
 		return volume, row.CheckFilled()
 	default:
 		// A volume that was restored just before its instance needs no remark.
 		if replacesInstance || r.existing == nil && row.ID == from.ID {
-			const format = "the volume %+q exists, and keeps its content; to replace that: incus backup restore --volume %s/%s"
-			warn(ctx, format, row.Name, row.Pool, row.Name)
+			const format = "the volume %+q exists, and keeps its content; to replace that: incus backup restore --volume %s/%s %.8s"
+			warn(ctx, format, row.Name, row.Pool, row.Name, r.backup.ID)
 		}
 		return volume, row.CheckFilled()
 	}
@@ -154,34 +150,6 @@ func (r *instanceRestore) findOwnVolume(view *state.View, from *indexVolume) (*s
 	namesakes := volumesNamed(view, entities.VolumeAt{Pool: from.Pool, Project: r.caller.Project, Name: from.Name})
 	return collect.Find(namesakes, func(row *state.Entity) bool {
 		return view.Mounts(r.existing, row) && len(view.OtherUsers(row, r.existing.ID)) == 0
-	})
-}
-
-// findSuccessor returns the existing instance's own copy of row, which it has left to other instances. Its disks keep that copy in a
-// restore. There is none if they mount a volume of another name now, other directories, or another volume of the backup.
-func (r *instanceRestore) findSuccessor(view *state.View, from *indexVolume, row *state.Entity) (successor *state.Entity, ok bool) {
-	if r.existing == nil || view.Mounts(r.existing, row) || len(view.OtherUsers(row, r.existing.ID)) == 0 {
-		return nil, false
-	}
-	for _, name := range r.devicesOf(from) {
-		then, now := r.index.Instance.ExpandedDevices[name], r.existing.Devices[name]
-		if !state.IsWritableVolumeDevice(then) || !state.IsWritableVolumeDevice(now) {
-			continue
-		}
-		_, formerDir := state.SplitVolume(then["source"])
-		_, dir := state.SplitVolume(now["source"])
-		volume, err := view.VolumeFor(r.existing, now)
-		if err != nil || dir != formerDir || volume.Pool != row.Pool || volume.Name != api.VolumeOfCopy(r.existing.Name, row.Name) {
-			return nil, false
-		}
-		successor = volume
-	}
-	if successor == nil || r.replaced[successor.ID] != nil {
-		return nil, false
-	}
-	return successor, !slices.ContainsFunc(r.index.Volumes, func(other indexVolume) bool {
-		own, exists := r.findOwnVolume(view, &other)
-		return exists && own.ID == successor.ID
 	})
 }
 

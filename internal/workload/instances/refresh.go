@@ -143,7 +143,7 @@ func (r *runner) planRefresh(
 	}
 	if disk, err := checkOwnVolumes(view, i, wanted, from.SharedDisks); err != nil {
 		return plan, nil, err.WithHint("name the copy's own volume with -d %s,source=VOLUME, omit the disk with -d %[1]s,type=none, "+
-			"or share the volume with --share-volumes", disk)
+			"or share that one volume with -d %[1]s,source=%s", disk, wanted.Devices[disk]["source"])
 	}
 	if _, err := r.updatedRoot(view, root, wanted); err != nil {
 		return plan, nil, err

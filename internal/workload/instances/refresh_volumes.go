@@ -53,7 +53,7 @@ func checkOtherDisks(ctx context.Context, view *state.View, source, i *state.Ins
 		return api.Errorf(api.Conflict, "The copy has no volume %q as its disk %.80q, to refresh from the volume %q",
 			api.VolumeOfCopy(i.Name, volumeName(original)), name, volumeName(original)).
 			WithHint("create that volume, or rename the copy's, attach it as that disk, and repeat the refresh. "+
-				"Or omit the disk with -d %s,type=none, or share the volume with --share-volumes", name)
+				"Or omit the disk with -d %s,type=none, or share that one volume with -d %[1]s,source=%s", name, original["source"])
 	}
 	return nil
 }
