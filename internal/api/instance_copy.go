@@ -54,7 +54,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 	if m, err := s.remoteOwner(c, view, i); err != nil || m != nil {
 		return s.forwardCopy(c, m, from, post, err)
 	}
-	task, err := s.cfg.Instances.PrepareRefresh(c.Context(), view.View, from, i, post, c.caller.requestor())
+	task, err := s.cfg.Instances.PrepareRefresh(from, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}

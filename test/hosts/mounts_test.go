@@ -56,15 +56,23 @@ func TestNewVolumeNeverHidesFiles(t *testing.T) {
 func TestRebuildHidesNoFilesOfTheImage(t *testing.T) {
 	h := withApplications(t)
 	h.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
-	next := servers.Image(t, "for dir in a b; do mkdir -p rootfs/srv/$dir; echo new >rootfs/srv/$dir/file; done")
+	next := servers.Image(t, "for dir in a b outer outer/x/inner; do mkdir -p rootfs/srv/$dir; echo new >rootfs/srv/$dir/file; done")
 	h.incus("image", "import", next, "--alias", "next")
-	h.sh(`incus launch tiny c --volume a:/srv/a --volume b:/srv/b:ro; incus exec c -- busybox chown 70:70 /srv/a`, "")
+	h.sh(`incus launch tiny c --volume a:/srv/a --volume b:/srv/b:ro --volume outer:/srv/outer --volume inner:/srv/outer/x/inner
+		incus exec c -- busybox chown 70:70 /srv/a`, "")
 	h.sh("incus rebuild --force next c 2>&1", `"b" hides the image's files in "/srv/b"`)
 	h.sh("incus file pull c/srv/a/file -; incus exec c -- busybox stat -c %u /srv/a", "^new\n70$")
+	h.sh("incus file pull c/srv/outer/file c/srv/outer/x/inner/file -", "^new\nnew$")
 
-	t.Log("a rebuild that fails leaves the container running")
-	h.failsWith("incus rebuild --force missing c", "Image")
-	h.sh("incus list c -f csv -c s", "^RUNNING$")
+	t.Log("a rebuild that fails after the stop starts the container again")
+	foreign := servers.Image(t, "sed -i 's/^architecture:.*/architecture: s390x/' metadata.yaml")
+	h.incus("image", "import", foreign, "--alias", "foreign")
+	const showPID = "incus list c -f csv -c p"
+	before := h.sh(showPID, "")
+	h.failsWith("incus rebuild --force foreign c", "The image is for s390x")
+	if after := h.sh(showPID, `^\d+$`); after == before {
+		t.Error("the container was not stopped")
+	}
 }
 
 func TestFilesBeneathADiskOfAStoppedContainerAreRefused(t *testing.T) {

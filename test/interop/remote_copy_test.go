@@ -111,6 +111,14 @@ func TestIncusClientRefreshesTheVolumesOfACopyAndKeepsItsSafeguards(t *testing.T
 		config get standby user.note => new
 		config device get standby v source => standby-v
 		storage volume file pull p standby-v/first -
+		storage volume create p w
+		config device add c w disk pool=p source=w path=/w
+		copy c standby --refresh
+		config device get standby w source => standby-w
+		storage create q dir
+		copy c elsewhere --storage q
+		copy c elsewhere --refresh
+		config device get elsewhere root pool => q
 		storage volume file create p standby-v/own
 		copy c standby --refresh -d v,source=standby-v
 		storage volume file pull p standby-v/own -`)

@@ -161,18 +161,18 @@ func TestCopyWithVolumesIsWholeOrAbsent(t *testing.T) {
 	})
 }
 
-// refresh sends the two requests of a client's refresh.
+// refresh sends the two requests of a refresh by Incus's client.
 func (c groupFixture) refresh(post api.InstancesPost) error {
 	post.Source.Refresh = true
 	if err := c.Run("POST", "", post); err != nil {
 		return err
 	}
-	return c.putSettings(post)
+	return c.putSettings(post, "c1")
 }
 
-// putSettings gives a copy the settings of a request, and keeps its volatile keys.
-func (c groupFixture) putSettings(post api.InstancesPost) error {
-	volatile := maps.Clone(fixture.InstanceRow(c.Owner, post.Name).Config)
+// putSettings gives a copy the settings of a request, with the volatile keys of an instance.
+func (c groupFixture) putSettings(post api.InstancesPost, instance string) error {
+	volatile := maps.Clone(fixture.InstanceRow(c.Owner, instance).Config)
 	maps.DeleteFunc(volatile, func(key, _ string) bool { return !state.IsVolatile(key) })
 	maps.Copy(volatile, post.Config)
 	post.Config = volatile
@@ -190,10 +190,10 @@ func TestRefreshReplacesTheVolumesOfTheCopyAndNeverAttachesThoseOfItsSource(t *t
 		fixture.Must(t, c.refresh(post))
 		requireCopy(t, c.Owner, "default", "test", "now")
 
-		fixture.Must(t, c.putSettings(post)) // only the first update belongs to the refresh
-		c.requireSource("test", "data", "data")
+		for _, volatileOf := range []string{"c1", "test"} { // an update that is repeated, and an edit
+			fixture.RequireMentions(t, c.putSettings(post, volatileOf), `would write to the volume "data"`, "device remove test data")
+		}
 		post.Devices["data"]["source"], post.Devices["logs"]["source"] = "test-data", "test-logs"
-		fixture.Must(t, c.putSettings(post))
 		c.write("later")
 		fixture.Must(t, c.refresh(post))
 		requireCopy(t, c.Owner, "default", "test", "later now") // a request that names a volume uses it as it is
@@ -202,7 +202,47 @@ func TestRefreshReplacesTheVolumesOfTheCopyAndNeverAttachesThoseOfItsSource(t *t
 		c.launch("c2", "test-data")
 		fixture.RequireMentions(t, c.refresh(post), "would overwrite", `"c2"`)
 		c.setDevice("test", "data", api.ConfigMap{"type": "none"})
-		fixture.RequireMentions(t, c.refresh(post), `has no volume "test-data" as its disk "data"`, "-d data,source=data")
+		fixture.RequireMentions(t, c.refresh(post), `"test-data"`, "exists already")
+
+		post.Source.SharedDisks = []string{"data"}
+		fixture.Must(t, c.refresh(post))
+		c.requireSource("test", "data", "data")
+		c.requireSource("test", "logs", "test-logs")
+	})
+}
+
+func TestRefreshIsOneRequestThatCreatesMissingVolumes(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		post := c.withSourceDevices("test")
+		post.Devices["logs"] = api.ConfigMap{"type": "none"}
+		c.MustRun("POST", "", post)
+		c.write("now")
+
+		post = c.withSourceDevices("test")
+		post.Source.Refresh, post.Config = true, api.ConfigMap{"limits.memory": "much"}
+		fixture.RequireMentions(t, c.Run("POST", "", post), "limits.memory") // and leaves no volume
+		post.Config = api.ConfigMap{"user.note": "new"}
+		c.MustRun("POST", "", post)
+		requireCopy(t, c.Owner, "default", "test", "now")
+		if config := fixture.InstanceRow(c.Owner, "test").Config; config["user.note"] != "new" {
+			t.Errorf("the configuration is %v", config)
+		}
+	})
+}
+
+func TestRestartWithinARefreshAttachesNoVolumeOfTheSource(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		post := c.withSourceDevices("test")
+		post.Source.Refresh, post.Profiles = true, []string{"default"}
+		for range 2 { // the first refresh creates the copy
+			c.MustRun("POST", "", post)
+			c.Owner.Stop()
+			fixture.Must(t, c.Owner.Start())
+			c.Eventually("the update succeeds", func() error { return c.putSettings(post, "c1") })
+			requireCopy(t, c.Owner, "default", "test", "then")
+		}
 	})
 }
 

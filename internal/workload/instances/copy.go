@@ -68,11 +68,8 @@ func (s *Service) PrepareCopy(
 			if err != nil {
 				return err
 			}
-			if post.Source.Refresh {
-				s.expectUpdate(view.View, i, refreshRequest{post.InstancePut, refreshedDisks(source, i, post)})
-			}
 			_, had := view.Expand(source)
-			return s.prepareInitialDisks(ctx, i, had)
+			return s.prepareInitialDisks(ctx, i, had, refuseCover)
 		})
 	}, nil
 }

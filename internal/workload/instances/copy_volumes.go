@@ -132,25 +132,11 @@ func (s *Service) createWithVolumes(
 ) error {
 	writing, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var targets []storage.Target
-	var ids []string
-	var finishers []func(error) error
-	finish := func(result error) error {
-		for _, finish := range finishers {
-			if err := finish(result); result == nil {
-				result = err
-			}
-		}
-		finishers = nil
-		return result
+	targets, finish, err := beginVolumes(ctx, volumes, cancel)
+	if err != nil {
+		return err
 	}
-	for _, v := range volumes {
-		target, finisher, err := v.begin(ctx, cancel)
-		if err != nil {
-			return finish(err)
-		}
-		targets, ids, finishers = append(targets, target), append(ids, target.Volume.ID), append(finishers, finisher)
-	}
+	ids := collect.Map(targets, func(t storage.Target) string { return t.Volume.ID })
 	settle := s.newSettle(i, start)
 	if len(ids) > 0 {
 		i.Config[newVolumesKey] = strings.Join(ids, ",")
@@ -162,6 +148,30 @@ func (s *Service) createWithVolumes(
 		}
 		return finish(nil)
 	}))
+}
+
+// beginVolumes is volumeCopy.begin for several volumes. Further calls of finish only return their argument.
+func beginVolumes(
+	ctx context.Context, volumes []volumeCopy, interrupt func(error),
+) (targets []storage.Target, finish func(error) error, err error) {
+	var finishers []func(error) error
+	finish = func(result error) error {
+		for _, finish := range finishers {
+			if err := finish(result); result == nil {
+				result = err
+			}
+		}
+		finishers = nil
+		return result
+	}
+	for _, v := range volumes {
+		target, finisher, err := v.begin(ctx, interrupt)
+		if err != nil {
+			return nil, nil, finish(err)
+		}
+		targets, finishers = append(targets, target), append(finishers, finisher)
+	}
+	return targets, finish, nil
 }
 
 // begin records the volume as incomplete, and returns where to write it. The caller must pass the result of that to finish, which

@@ -57,7 +57,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 			if err := s.checkNewSettings(ctx, i); err != nil {
 				return err
 			}
-			return s.prepareInitialDisks(ctx, i, nil)
+			return s.prepareInitialDisks(ctx, i, nil, refuseCover)
 		})
 	}, nil
 }

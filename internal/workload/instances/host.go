@@ -46,8 +46,6 @@ type host struct {
 	entries lock.Table
 	// probing has the instances in which the command of a health check runs.
 	probing lock.Map[bool]
-	// refreshed has, by instance ID, the refreshes whose second request is outstanding; see expectUpdate.
-	refreshed lock.Map[*refreshRequest]
 	// replacing serializes finishReplacement, by the volume's ID.
 	replacing lock.Mutex
 	// seeding serializes seedVolume, by the volume's ID. A start waits for it without the timeout of a lock.Fill.

@@ -210,6 +210,6 @@ func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequest
 		if err := fill(); err != nil {
 			return err
 		}
-		return s.prepareInitialDisks(ctx, i, plan.formerDevices)
+		return s.prepareInitialDisks(ctx, i, plan.formerDevices, refuseCover)
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -27,8 +28,6 @@ type diskChange struct {
 	view     *state.View
 	instance *state.Instance
 	had, has map[string]map[string]string
-	// isRebuild says that the files are new, and not the disks, so that there is no disk to refuse.
-	isRebuild bool
 }
 
 // A cover is a new disk whose source is an empty directory of a volume, and whose mount point has entries.
@@ -136,20 +135,29 @@ func (c diskChange) errHides(v cover) *api.Error {
 		"restart: incus persist %s %s", commandTarget(c.instance), application.JoinWords([]string{v.point}))
 }
 
-// carryOver gives the empty volumes of the new disks the files that they would hide. It copies nothing if it has to refuse a disk.
-func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
+// A coverPolicy decides about a cover whose files cannot be copied. An error refuses the change.
+type coverPolicy func(ctx context.Context, c diskChange, v cover) error
+
+func refuseCover(_ context.Context, c diskChange, v cover) error { return c.errHides(v) }
+
+// warnOfCover is for new files beneath existing disks, where there is no disk to refuse.
+func warnOfCover(ctx context.Context, _ diskChange, v cover) error {
+	const format = "the empty volume %+q hides the image's files in %+q, because %s"
+	operations.FromContext(ctx).Notify(api.OperationWarning, fmt.Sprintf(format, v.source.volume.Name, v.point, v.obstacle))
+	return nil
+}
+
+// carryOver gives the empty volumes of the new disks the files that they would hide. It copies nothing if the policy refuses a disk.
+func (c diskChange) carryOver(ctx context.Context, isRunning bool, policy coverPolicy) error {
 	covers, err := c.covers(ctx)
 	if err != nil {
 		return err
 	}
 	for _, v := range covers {
-		switch {
-		case !v.hidesFiles || !isRunning && v.obstacle == "":
-		case c.isRebuild:
-			const format = "the empty volume %+q hides the image's files in %+q, because %s"
-			operations.FromContext(ctx).Notify(api.OperationWarning, fmt.Sprintf(format, v.source.volume.Name, v.point, v.obstacle))
-		default:
-			return c.errHides(v)
+		if v.hidesFiles && (isRunning || v.obstacle != "") {
+			if err := policy(ctx, c, v); err != nil {
+				return err
+			}
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
@@ -165,19 +173,43 @@ func (c diskChange) carryOver(ctx context.Context, isRunning bool) error {
 	return nil
 }
 
-// prepareInitialDisks prepares the disks of a new instance, once its root volume exists. had are the expanded devices that
-// belong to those files, as in the source of a copy; nil for an image.
-func (h *host) prepareInitialDisks(ctx context.Context, i *state.Instance, had map[string]map[string]string) error {
-	view := h.cfg.Store.Local().View
-	_, devices := view.Expand(i)
-	return diskChange{host: h, view: view, instance: i, had: had, has: devices}.carryOver(ctx, false)
+// removeMountPoints empties the volume of a disk if it has only the mount points of the disks within it, so that it can get files.
+// The next start creates the mount points again.
+func (c diskChange) removeMountPoints(ctx context.Context, disk string) error {
+	source := c.diskSource(c.view, c.instance, c.has[disk])
+	var inner []string
+	for _, device := range c.has {
+		if rest, ok := strings.CutPrefix(mountPoint(device), mountPoint(c.has[disk])+"/"); ok {
+			inner = append(inner, rest)
+		}
+	}
+	canBeFilled := source.isWholeVolume() && acceptsCopy(c.has[disk], source.volume)
+	if len(inner) == 0 || !canBeFilled || !isOnlyUser(c.view, c.instance, source.volume) {
+		return nil
+	}
+	if content, err := source.contentOf(ctx, "."); err != nil || content != archive.OnlyDirectories {
+		return err
+	}
+	return source.read(ctx, func(root *os.Root, _ string) {
+		for _, point := range inner {
+			for dir := point; dir != "."; dir = path.Dir(dir) {
+				_ = root.Remove(dir + "/") // only an empty directory can be removed
+			}
+		}
+	})
 }
 
-// prepareRebuiltDisks prepares the disks of an instance whose root volume has a new image.
-func (h *host) prepareRebuiltDisks(ctx context.Context, i *state.Instance) error {
-	view := h.cfg.Store.Local().View
-	_, devices := view.Expand(i)
-	return diskChange{host: h, view: view, instance: i, has: devices, isRebuild: true}.carryOver(ctx, false)
+// prepareInitialDisks prepares the disks of an instance whose root volume is new. had are the expanded devices that belong to those
+// files, as in the source of a copy; nil for an image.
+func (h *host) prepareInitialDisks(ctx context.Context, i *state.Instance, had map[string]map[string]string, policy coverPolicy) error {
+	c := diskChange{host: h, view: h.cfg.Store.Local().View, instance: i, had: had}
+	_, c.has = c.view.Expand(i)
+	for _, name := range c.newDisks() {
+		if err := c.removeMountPoints(ctx, name); err != nil {
+			return fmt.Errorf("examine the source of the disk %q: %w", name, err)
+		}
+	}
+	return c.carryOver(ctx, false, policy)
 }
 
 // prepareNewDisks prepares the disks that an update adds. It closes the file sessions of a stopped container, which would keep
@@ -194,7 +226,7 @@ func (r *runner) prepareNewDisks(ctx context.Context, view *state.View, i, next 
 		return nil, err
 	}
 	if status != api.Stopped {
-		return func() {}, c.carryOver(ctx, true)
+		return func() {}, c.carryOver(ctx, true, refuseCover)
 	}
 	if admit, err = r.sessions.closeAll(ctx, r.id); err != nil {
 		return nil, err
@@ -202,7 +234,7 @@ func (r *runner) prepareNewDisks(ctx context.Context, view *state.View, i, next 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.op.forced, cancel)()
-	if err := c.carryOver(ctx, false); err != nil {
+	if err := c.carryOver(ctx, false, refuseCover); err != nil {
 		admit()
 		return nil, err
 	}

@@ -38,7 +38,7 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 				if err := r.unpackImage(ctx, next, progress); err != nil {
 					return err
 				}
-				return r.prepareRebuiltDisks(ctx, next)
+				return r.prepareInitialDisks(ctx, next, nil, warnOfCover)
 			})
 		})
 	}, nil

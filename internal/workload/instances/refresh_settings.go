@@ -6,44 +6,34 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
-// A client refreshes a copy with two requests: the transfer, and then an update with the same settings, which are the source's. Taken
-// literally, that update would attach the source's volumes and drop the copy's safeguards. Incus's client does not mark it, so the
-// copy's member remembers the settings of the transfer, and recognizes the update by them.
+// A refresh gives the copy the settings of its request, which are the source's. Incus's client then sends them again as an ordinary
+// update. Taken literally, that update would attach the source's volumes and drop the copy's safeguards; see interpretUpdate.
 
-// refreshUpdateTimeout is how long after a transfer an update can belong to it.
-const refreshUpdateTimeout = 10 * time.Minute
-
-// A refreshRequest has the settings that a refresh asks for.
-type refreshRequest struct {
-	// InstancePut has nil fields where the copy's own settings stay.
-	api.InstancePut
-	// ownDisks is the result of refreshedDisks.
-	ownDisks []string
-}
-
-// settingsFor returns the settings that the copy i has after the refresh: those of the request, with the copy's own volatile keys,
-// volumes and root disk, and with its safeguards unless the request has a value for them, even an empty one.
-func (q refreshRequest) settingsFor(view *state.View, i *state.Instance) api.InstancePut {
+// refreshedSettings returns the settings that the copy i gets from a request, whose nil fields stand for its own. The copy keeps its
+// volatile keys and its root disk, its volumes except as the shared disks, and its safeguards unless the request has a value for them,
+// even an empty one.
+func refreshedSettings(view *state.View, i *state.Instance, q api.InstancePut, shared []string) api.InstancePut {
 	next := i.Clone()
 	if q.Profiles != nil {
 		next.Profiles = q.Profiles
 	}
 	if q.Config != nil {
 		next.Config = withVolatileOf(q.Config, i.Config)
+		next.Description, next.Ephemeral = q.Description, q.Ephemeral
 	}
 	if q.Devices != nil {
 		next.Devices = refreshedDevices(view, i, state.RowDevices(q.Devices))
 	}
-	for _, name := range q.ownDisks {
-		if own := i.Devices[name]; state.IsVolumeDevice(own) {
-			next.Devices[name] = state.WithVolume(next.Devices[name], own["pool"], volumeName(own))
+	for name, device := range next.Devices {
+		if own, ok := ownDisk(i, name, device); ok && !slices.Contains(shared, name) {
+			next.Devices[name] = state.WithVolume(device, own["pool"], volumeName(own))
 		}
 	}
 	requested := next.Clone()
@@ -52,7 +42,6 @@ func (q refreshRequest) settingsFor(view *state.View, i *state.Instance) api.Ins
 	for name, device := range requested.Devices {
 		next.Devices[name] = collect.Merge(next.Devices[name], device)
 	}
-	next.Description, next.Ephemeral = q.Description, q.Ephemeral
 	return Show(view, next, nil).InstancePut
 }
 
@@ -68,41 +57,50 @@ func withVolatileOf(config, other map[string]string) map[string]string {
 	return config
 }
 
-// matches reports whether put has the settings of the request, apart from the volatile keys and the root disk, which clients adapt.
-func (q refreshRequest) matches(put api.InstancePut) bool {
-	withoutRoot := func(put api.InstancePut) map[string]map[string]string {
-		devices := storedDevices(put.Devices)
-		name, _ := state.RootDisk(devices)
-		delete(devices, name)
-		return devices
+// applyRefreshedSettings completes a refresh whose data have arrived.
+func (r *runner) applyRefreshedSettings(ctx context.Context, from Origin, by *api.EventRequestor) error {
+	view, i, err := r.loadLinearizably(ctx)
+	if err != nil {
+		return err
 	}
-	return slices.Equal(q.Profiles, put.Profiles) && maps.Equal(state.WithoutVolatile(q.Config), state.WithoutVolatile(put.Config)) &&
-		maps.EqualFunc(withoutRoot(q.InstancePut), withoutRoot(put), maps.Equal)
-}
-
-// expectUpdate remembers a refresh of i that has succeeded, unless the client's update can be taken literally.
-func (h *host) expectUpdate(view *state.View, i *state.Instance, q refreshRequest) {
-	h.refreshed.Delete(i.ID)
-	if q.Devices == nil || q.matches(q.settingsFor(view, i)) {
-		return
+	put := refreshedSettings(view, i, from.Settings, from.SharedDisks)
+	if err := r.applyUpdate(ctx, view, i, put, by); err != nil {
+		return fmt.Errorf("the copy has the new files, but its former settings: %w", err)
 	}
-	h.refreshed.Set(i.ID, &q)
-	time.AfterFunc(refreshUpdateTimeout, func() {
-		if h.refreshed.Get(i.ID) == &q {
-			h.refreshed.Delete(i.ID)
+	next := i.Clone()
+	next.Profiles, next.Devices = put.Profiles, state.RowDevices(put.Devices)
+	for _, name := range slices.Sorted(maps.Keys(i.Devices)) {
+		if volume, err := view.VolumeFor(i, i.Devices[name]); err == nil && !view.Mounts(next, volume) {
+			operations.FromContext(ctx).Notify(api.OperationWarning, fmt.Sprintf("the refresh has detached the volume %+q", volume.Name))
 		}
-	})
+	}
+	return nil
 }
 
-// completeRefresh returns the settings that an update of i stands for, and whether it is the second request of a refresh.
-func (h *host) completeRefresh(view *state.View, i *state.Instance, put api.InstancePut) (api.InstancePut, bool) {
-	q := h.refreshed.Get(i.ID)
-	if q == nil || !q.matches(put) {
-		return put, false
+// interpretUpdate returns the settings that a client's update of i stands for. It depends only on the row and the request.
+//
+// Each copy and each refresh gets a new generation. An edit repeats that, whereas the update that follows a refresh has the source's, and
+// is read like the refresh itself. No other update may replace the volume of a copy by its original either: it could be the end of a
+// refresh that arrives late or twice.
+func interpretUpdate(view *state.View, i *state.Instance, put api.InstancePut) (api.InstancePut, error) {
+	isUnstartedCopy := i.Config["volatile.apply_template"] == "copy"
+	generation := put.Config[generationKey]
+	isFromSource := isUnstartedCopy && generation != "" && generation != i.Config[generationKey]
+	if isFromSource {
+		settings := refreshedSettings(view, i, put, nil)
+		put.Config, put.Devices = withVolatileOf(settings.Config, put.Config), settings.Devices
 	}
-	settings := q.settingsFor(view, i)
-	put.Config, put.Devices = withVolatileOf(settings.Config, put.Config), settings.Devices
-	return put, true
+	next := i.Clone()
+	next.Devices = storedDevices(put.Devices)
+	maps.DeleteFunc(next.Devices, func(name string, device map[string]string) bool {
+		_, hasOwn := ownDisk(i, name, device)
+		return !isFromSource && !(hasOwn && state.IsVolumeDevice(i.Devices[name]))
+	})
+	if disk, err := checkOwnVolumes(view, i, next, nil); err != nil {
+		return put, err.WithHint("to share that volume, remove the disk and add it again: incus config device remove %s %s",
+			commandTarget(i), disk)
+	}
+	return put, nil
 }
 
 // refreshedDevices returns the requested devices with the root disk in the place of the copy's.

@@ -8,54 +8,54 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/transferconn"
 )
 
-// refreshedDisks returns the disks of the copy i whose volumes a refresh replaces: those that mount the volume that a new copy would
-// get. A disk is left out if the request shares it, removes it, or gives it another volume than the source's.
-func refreshedDisks(source, i *state.Instance, post api.InstancesPost) []string {
-	return collect.Filter(slices.Sorted(maps.Keys(i.Devices)), func(name string) bool {
-		original, own, requested := source.Devices[name], i.Devices[name], post.Devices[name]
-		isCopy := state.IsVolumeDevice(original) && state.IsVolumeDevice(own) &&
-			volumeName(own) == api.VolumeOfCopy(i.Name, volumeName(original))
-		stays := post.Devices == nil || namesSameVolume(requested, original)
-		return isCopy && stays && !slices.Contains(post.Source.SharedDisks, name)
-	})
+// ownDisk returns a disk through which i mounts its copy of the volume that a device names. There is none if the disk of that name
+// mounts the volume itself.
+func ownDisk(i *state.Instance, name string, device map[string]string) (own map[string]string, ok bool) {
+	if !state.IsVolumeDevice(device) || namesSameVolume(i.Devices[name], device) {
+		return nil, false
+	}
+	for _, other := range append([]string{name}, slices.Sorted(maps.Keys(i.Devices))...) {
+		if own := i.Devices[other]; state.IsVolumeDevice(own) && volumeName(own) == api.VolumeOfCopy(i.Name, volumeName(device)) {
+			return own, true
+		}
+	}
+	return nil, false
 }
 
-// checkOtherDisks examines the writable volumes of a source that a refresh does not transfer. It refuses one for which the copy i has no
-// volume, and warns if the copy keeps another volume in its place.
-func checkOtherDisks(ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost) error {
-	refreshed := refreshedDisks(source, i, post)
+// refreshedDisks returns the disks of a source whose volumes a refresh transfers: own has those of which i mounts a copy, and missing
+// those for which it has none. A disk is left out if the request shares it, removes it or gives it another volume, and if i shares the
+// volume already. refreshedDisks warns if i keeps another volume in the place of one that is left out.
+func refreshedDisks(ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost) (own, missing []string) {
 	for _, name := range slices.Sorted(maps.Keys(source.Devices)) {
 		original, requested := source.Devices[name], i.Devices[name]
 		if post.Devices != nil {
 			requested = post.Devices[name]
 		}
-		if !state.IsWritableVolumeDevice(original) || !state.IsWritableVolumeDevice(requested) || slices.Contains(refreshed, name) {
+		if !state.IsVolumeDevice(original) || !state.IsVolumeDevice(requested) {
 			continue
 		}
+		_, hasOwn := ownDisk(i, name, original)
+		isChosen := slices.Contains(post.Source.SharedDisks, name) || post.Devices != nil && !namesSameVolume(requested, original)
 		volume, err := view.VolumeFor(i, requested)
-		isChosen := !namesSameVolume(requested, original) || slices.Contains(post.Source.SharedDisks, name)
-		isAttached := namesSameVolume(i.Devices[name], original) || err == nil && view.Writes(i, volume)
-		if isChosen || isAttached || err != nil && spec.IsOptional(requested) {
-			if err == nil && !view.Writes(source, volume) {
-				support.Warn(ctx, []string{fmt.Sprintf("the volume %+q is not refreshed, and keeps its content", volume.Name)})
-			}
-			continue
+		isAttached := namesSameVolume(i.Devices[name], requested) || err == nil && view.Writes(i, volume)
+		switch {
+		case !isChosen && hasOwn:
+			own = append(own, name)
+		case !isChosen && !isAttached:
+			missing = append(missing, name)
+		case err == nil && state.IsWritableVolumeDevice(original) && !view.Writes(source, volume):
+			warning := fmt.Sprintf("the volume %+q is not refreshed, and keeps its content", volume.Name)
+			operations.FromContext(ctx).Notify(api.OperationWarning, warning)
 		}
-		return api.Errorf(api.Conflict, "The copy has no volume %q as its disk %.80q, to refresh from the volume %q",
-			api.VolumeOfCopy(i.Name, volumeName(original)), name, volumeName(original)).
-			WithHint("create that volume, or rename the copy's, attach it as that disk, and repeat the refresh. "+
-				"Or omit the disk with -d %s,type=none, or share that one volume with -d %[1]s,source=%s", name, original["source"])
 	}
-	return nil
+	return own, missing
 }
 
 // refreshedVolumes are the locked custom volumes of a copy that its refresh replaces, with their sources at the same positions.
@@ -123,7 +123,8 @@ func refreshedPair(view *state.View, source, i *state.Instance, disk string) (fr
 	if from, err = view.VolumeFor(source, source.Devices[disk]); err != nil {
 		return nil, nil, err
 	}
-	if to, err = view.VolumeFor(i, i.Devices[disk]); err != nil {
+	own, _ := ownDisk(i, disk, source.Devices[disk])
+	if to, err = view.VolumeFor(i, own); err != nil {
 		return nil, nil, err
 	}
 	if others := view.OtherUsers(to, i.ID); len(others) > 0 {
@@ -137,4 +138,5 @@ func (v *refreshedVolumes) close() {
 	for _, unlock := range v.unlocks {
 		unlock()
 	}
+	v.unlocks = nil
 }

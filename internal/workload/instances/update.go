@@ -54,8 +54,6 @@ func (s *Service) PrepareUpdate(view *state.View, i *state.Instance, edit Edit, 
 	}, nil
 }
 
-// update changes the container first and the row last, because only the container can tell whether the change is possible.
-// After a crash in between, the reconciler returns the container to its row.
 func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) error {
 	view, i, err := r.loadLinearizably(ctx)
 	if err != nil {
@@ -65,7 +63,15 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err != nil {
 		return err
 	}
-	put, endsRefresh := r.completeRefresh(view, i, put)
+	if put, err = interpretUpdate(view, i, put); err != nil {
+		return err
+	}
+	return r.applyUpdate(ctx, view, i, put, by)
+}
+
+// applyUpdate changes the container first and the row last, because only the container can tell whether the change is possible.
+// After a crash in between, the reconciler returns the container to its row.
+func (r *runner) applyUpdate(ctx context.Context, view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) error {
 	if err := schema.CheckMemoryLimit(i.Config, put.Config); err != nil {
 		return err
 	}
@@ -105,9 +111,6 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if err != nil {
 		r.config = appliedConfig{} // in case the rollback fails, too
 		return errors.Join(err, undoResize(), r.configureFromStore(ctx))
-	}
-	if endsRefresh {
-		r.refreshed.Delete(i.ID)
 	}
 	_, had := view.Expand(i)
 	if _, has := view.Expand(next); acls.DifferIn(had, has) {

@@ -13,8 +13,10 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 )
 
-// copyOrRefresh calls transfer, which sends post. With --refresh it then gives an existing copy the settings of post. The
-// server does not apply those, but refuses the transfer if it would refuse them. It keeps the copy's volumes and safeguards.
+// generationKey is renewed by a refresh that applies the settings of its request.
+const generationKey = "volatile.uuid.generation"
+
+// copyOrRefresh calls transfer, which sends post. With --refresh, an existing copy also gets the settings of post.
 func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post *api.InstancesPost, f copyFlags, transfer func() error) error {
 	if !f.refresh {
 		return transfer()
@@ -27,7 +29,7 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post *api
 	} else if err != nil {
 		return err
 	}
-	if err := checkRefreshFlags(existing, f); err != nil {
+	if err := checkRefreshFlags(existing, *post, f); err != nil {
 		return err
 	}
 	keepProtection(*post, f, existing.Config[protectionKey])
@@ -41,7 +43,7 @@ func copyOrRefresh(ctx context.Context, a *cli.App, to *client.Client, post *api
 	if post.Config[protectionKey] == "" {
 		delete(post.Config, protectionKey)
 	}
-	return refreshConfig(ctx, a, to, post.Name, post.InstancePut)
+	return refreshConfig(ctx, a, to, existing, post.InstancePut)
 }
 
 // keepRootDisk gives the root disk among the source's devices the name and the pool of the copy's.
@@ -65,8 +67,17 @@ func keepProtection(post api.InstancesPost, f copyFlags, own string) {
 	}
 }
 
-// checkRefreshFlags rejects a pool or a member that the existing copy is not on.
-func checkRefreshFlags(existing *api.Instance, f copyFlags) error {
+// checkRefreshFlags rejects a pool or a member that the existing copy is not on, and a --share-volumes that would detach a volume of it.
+func checkRefreshFlags(existing *api.Instance, post api.InstancesPost, f copyFlags) error {
+	for _, name := range post.Source.SharedDisks {
+		source := post.Devices[name]["source"]
+		shared, _, _ := strings.Cut(source, "/")
+		own, _, _ := strings.Cut(existing.Devices[name]["source"], "/")
+		if isVolumeDisk(existing.Devices[name]) && own != shared && !setsKey(f.devices, name+",source") {
+			return api.Errorf(api.Conflict, "--share-volumes would detach the volume %q from the copy %q", own, existing.Name).
+				WithHint("omit the flag, and name each disk to share: -d %s,source=%s", name, source)
+		}
+	}
 	const hint = "a refresh leaves the copy where it is; omit the flag, or move the copy first"
 	switch pool := existing.ExpandedDevices[rootDiskName(existing.ExpandedDevices)]["pool"]; {
 	case f.pool != "" && f.pool != pool:
@@ -98,11 +109,11 @@ func growRootDisk(ctx context.Context, a *cli.App, c *client.Client, existing *a
 	})
 }
 
-// refreshConfig updates an existing copy to the configuration of its source. The copy keeps its volatile keys, such as
-// identity and MAC addresses.
-func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name string, put api.InstancePut) error {
-	current, etag, err := c.Instance(ctx, name)
-	if err != nil {
+// refreshConfig updates a copy to the configuration of its source, unless the server has done so in the transfer; Incus does not. The
+// copy keeps its volatile keys, such as identity and MAC addresses.
+func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, before *api.Instance, put api.InstancePut) error {
+	current, etag, err := c.Instance(ctx, before.Name)
+	if err != nil || current.Config[generationKey] != before.Config[generationKey] {
 		return err
 	}
 	maps.DeleteFunc(put.Config, func(key, _ string) bool { // as for a new copy; the server has not checked them
@@ -113,5 +124,5 @@ func refreshConfig(ctx context.Context, a *cli.App, c *client.Client, name strin
 			put.Config[key] = value
 		}
 	}
-	return instanceops.Put(ctx, a, c, name, put, etag)
+	return instanceops.Put(ctx, a, c, before.Name, put, etag)
 }
