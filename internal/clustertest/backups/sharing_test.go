@@ -55,7 +55,7 @@ func TestRestoreKeepsSafeguardsAndNamesTheDevicesThatItDetaches(t *testing.T) {
 	})
 }
 
-func TestRestoreOfAFormerCopyDoesNotAdviseARollbackOfTheOriginal(t *testing.T) {
+func TestRestoreOfAFormerCopyIsRefusedWithTheChoices(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 1)
 		source := api.InstanceSource{Type: "copy", Source: "web", SharedDisks: []string{"data"}}
@@ -67,7 +67,14 @@ func TestRestoreOfAFormerCopyDoesNotAdviseARollbackOfTheOriginal(t *testing.T) {
 
 		var warnings []string
 		c.api = c.first.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }})
-		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true}))
-		fixture.RequireMentions(t, fmt.Errorf("%q", warnings), "belongs to another instance", "--volume local/data "+b.ID[:8]+" --as NAME")
+		command := "--volume local/data " + b.ID[:8] + " --as NAME"
+		c.write("twin", "own", "two")
+		for _, post := range []api.OffsiteRestorePost{{Replace: true}, {Replace: true, Overwrite: b.SubjectID}} {
+			requireReason(t, c.restore(b, post), api.InUse, "belongs to another instance", "--diskonly", command)
+			c.requireContent("twin", "own", "two two")
+		}
+		c.must(c.restore(b, api.OffsiteRestorePost{Replace: true, DiskOnly: true}))
+		c.requireContent("twin", "own", "one two")
+		fixture.RequireMentions(t, fmt.Errorf("%q", warnings), "is not restored", command)
 	})
 }

@@ -122,9 +122,9 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 	case replacesInstance && view.Mounts(r.existing, row):
 		r.replaced[row.ID] = r.volume(from)
 	case replacesInstance && len(view.OtherUsers(row, r.existing.ID)) > 0:
-		const format = "the volume %+q belongs to another instance now, so neither it nor the volume in its place is restored; " +
-			"to get its backup: incus backup restore --volume %s/%s %.8s --as NAME"
-		warn(ctx, format, row.Name, row.Pool, row.Name, r.backup.ID)
+		if err := r.checkLeftVolume(ctx, from, row); err != nil {
+			return nil, err
+		}
 		return volume, row.CheckFilled()
 	default:
 		// A volume that was restored just before its instance needs no remark.
@@ -136,6 +136,24 @@ func (r *instanceRestore) addVolume(ctx context.Context, view *raftstore.View, f
 	}
 	r.last = append(r.last, r.recordOverwrite(row.ID, from.ID))
 	return volume, r.checkTarget(view.View, from, row)
+}
+
+// checkLeftVolume is for a volume of the backup that the instance has left to others, as a copy does that has shared its original's.
+// Nothing shows that the volume in its place has the same data, so the restore must not overwrite that one. If the instance wrote to
+// the volume, only DiskOnly accepts a root disk without those data.
+func (r *instanceRestore) checkLeftVolume(ctx context.Context, from *indexVolume, row *state.Entity) error {
+	problem := fmt.Sprintf("volume %+q belongs to another instance now", row.Name)
+	command := fmt.Sprintf("incus backup restore --volume %s/%s %.8s --as NAME", row.Pool, row.Name, r.backup.ID)
+	wrote := slices.ContainsFunc(r.devicesOf(from), func(name string) bool {
+		return state.IsWritableVolumeDevice(r.index.Instance.ExpandedDevices[name])
+	})
+	if wrote && !r.post.DiskOnly {
+		return api.Errorf(api.InUse, "The backup's %s", problem).
+			WithHint("restore everything as a new instance with --as NAME; or restore the rest with --diskonly, "+
+				"and attach the volume from: %s", command)
+	}
+	warn(ctx, "the %s, and is not restored; to get its backup: %s", problem, command)
+	return nil
 }
 
 // findOwnVolume returns the existing volume that takes the place of one in the backup. The request to overwrite another instance
