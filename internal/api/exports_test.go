@@ -84,12 +84,8 @@ func TestAFailedExportIsRefusedOrAborted(t *testing.T) {
 	b.do(export)
 }
 
-func TestATenantCannotImportAnUnconfinedStream(t *testing.T) {
-	b := newFixture(t)
-	b.inEachProject()
-	b.withBackups(fakeArchives{})
-	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "tenant"}})
-	const index = "{name: c, type: container, backend: dir, pool: local, optimized: true, config: {container: {}}}"
+// archiveOf returns an archive that has only an index.
+func archiveOf(t testing.TB, index string) string {
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
 	err := w.WriteHeader(&tar.Header{Name: "backup/index.yaml", Size: int64(len(index))})
@@ -97,9 +93,18 @@ func TestATenantCannotImportAnUnconfinedStream(t *testing.T) {
 	if err := cmp.Or(err, failed, w.Close()); err != nil {
 		t.Fatal(err)
 	}
+	return archive.String()
+}
+
+func TestATenantCannotImportAnUnconfinedStream(t *testing.T) {
+	b := newFixture(t)
+	b.inEachProject()
+	b.withBackups(fakeArchives{})
+	b.mustPropose(state.KindProjectCreate, state.ProjectCreate{Project: state.Project{Name: "tenant"}})
+	const index = "{name: c, type: container, backend: dir, pool: local, optimized: true, config: {container: {}}}"
 	upload := request{
-		method: "POST", path: "/1.0/instances?project=tenant", body: archive.String(), header: map[string]string{"Content-Type": binaryType},
-		cert: b.trustClient(true, "tenant"),
+		method: "POST", path: "/1.0/instances?project=tenant", body: archiveOf(t, index),
+		header: map[string]string{"Content-Type": binaryType}, cert: b.trustClient(true, "tenant"),
 	}
 	wantRefusal(t, b.do(upload), api.Errorf(api.ProjectRestricted, "").Status(), api.ProjectRestricted, "cannot be imported by a restricted client")
 }

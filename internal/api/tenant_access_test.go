@@ -1,9 +1,6 @@
 package api
 
 import (
-	"archive/tar"
-	"bytes"
-	"cmp"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
@@ -76,14 +73,7 @@ func (s shop) set(key, value string) {
 // archiveWith returns an export of an instance with these settings.
 func archiveWith(t testing.TB, settings string) string {
 	index := `{"name":"new","type":"container","backend":"dir","pool":"local","config":{"container":{"profiles":["default"],` + settings + `}}}`
-	var archive bytes.Buffer
-	w := tar.NewWriter(&archive)
-	err := w.WriteHeader(&tar.Header{Name: "backup/index.yaml", Size: int64(len(index))})
-	_, failed := w.Write([]byte(index))
-	if err := cmp.Or(err, failed, w.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return archive.String()
+	return archiveOf(t, index)
 }
 
 // A hostSetting reaches the host, unless the project's key is "allow". The client can use an instance that has a shared one.

@@ -26,7 +26,18 @@ func TestMoveKeepsTheReplicaOfASilentlyDamagedFile(t *testing.T) {
 	one.sh(`incus storage create worn dir source=`+disk+`/pool --target server1; incus storage create worn dir --target server2
 		incus storage create worn dir; incus launch tiny db --storage worn --target server1 -c boot.host_shutdown_timeout=1
 		echo intact-rows | incus file push - db/rows`, "")
-	time.Sleep(delta.StampMargin) // the next round would otherwise read the file again
+	rows, err := filepath.Glob(disk + "/pool/containers/*/rootfs/rows")
+	if len(rows) != 1 {
+		t.Fatalf("the pool has the files %q: %v", rows, err)
+	}
+	one.eventually("the file is too old for the next round to read it again", func() error {
+		var status syscall.Stat_t
+		one.must(syscall.Stat(rows[0], &status))
+		if age := time.Since(time.Unix(status.Ctim.Unix())); age <= delta.StampMargin {
+			return fmt.Errorf("it was changed %v ago", age)
+		}
+		return nil
+	})
 	one.sh("incus config set db replication.interval=1h; incus replica sync db", "")
 
 	one.sh("sync --file-system "+disk, "")

@@ -220,14 +220,22 @@ func (e *Export) write(ctx context.Context, from *source, to io.Writer, readCont
 	})
 }
 
-// readForStore reads an idle source in place, which leaves the pool's free space to the archive.
-func (e *Export) readForStore(ctx context.Context, from *source, read func(path string) error) error {
+// readIdle reads a source in place, unless something writes to it.
+func (e *Export) readIdle(ctx context.Context, from *source, read func(path string) error) (isIdle bool, err error) {
 	admit, isIdle := from.ExcludeWriters(ctx)
 	if !isIdle {
-		return e.readForClient(ctx, from, read)
+		return false, nil
 	}
 	defer admit()
-	return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+	return true, e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+}
+
+// readForStore reads an idle source in place, which leaves the pool's free space to the archive.
+func (e *Export) readForStore(ctx context.Context, from *source, read func(path string) error) error {
+	if isIdle, err := e.readIdle(ctx, from, read); isIdle {
+		return err
+	}
+	return e.readForClient(ctx, from, read)
 }
 
 // readForClient captures an idle source too, because the client decides how long the export takes, and the source's containers
@@ -241,10 +249,8 @@ func (e *Export) readForClient(ctx context.Context, from *source, read func(path
 	if ctx.Err() != nil {
 		return err
 	}
-	admit, isIdle := from.ExcludeWriters(ctx)
-	if isIdle {
-		defer admit()
-		return e.service.cfg.Storage.ReadVolume(ctx, from.pool, from.volume, admit, read)
+	if isIdle, err := e.readIdle(ctx, from, read); isIdle {
+		return err
 	}
 	if errors.Is(err, api.DiskFull) {
 		return api.AsError(err).WithHint("free space in the pool, or stop the container: the export of idle files needs no copy")
