@@ -134,6 +134,8 @@ func (d *Daemon) openHost() *Host {
 		Dir: paths.Dir, Log: d.log, MACPattern: d.macPattern, ContainerPID: d.containerPID, Peers: d.protectedPeers,
 		Owner:          func() string { return d.builder.ClusterID() },
 		HasTenants:     d.hasTenants,
+		IsTenant:       d.isTenant,
+		ProjectOf:      d.projectOf,
 		OnHealthChange: func(id string) { d.applier.Recheck(id) },
 	})
 	proxies := proxy.New(proxy.Config{
@@ -209,7 +211,23 @@ func (d *Daemon) macPattern(project string) string {
 	return ""
 }
 
-// hasTenants reports whether tenants can use a network.
+// projectOf returns the project of a container; "" if the local view lacks it.
+func (d *Daemon) projectOf(container string) string {
+	if view := d.current.Local(); view.Loaded() {
+		if i, ok := view.Instance(container); ok {
+			return i.Project
+		}
+	}
+	return ""
+}
+
+// isTenant reports whether a container must not get the host's names.
+func (d *Daemon) isTenant(container string) bool {
+	view := d.current.Local()
+	return view.Loaded() && view.HidesHostNamesFrom(d.projectOf(container))
+}
+
+// hasTenants reports whether tenants use a network.
 func (d *Daemon) hasTenants(id string) bool {
 	view := d.current.Local()
 	return view.Loaded() && slices.Contains(view.TenantNetworks(), id)

@@ -1,6 +1,9 @@
 package hosts
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestForwardOnABridgeDoesNotFollowALeaseToAnotherContainer(t *testing.T) {
 	h := withContainers(t)
@@ -27,6 +30,7 @@ func TestForwardOnABridgeDoesNotFollowALeaseToAnotherContainer(t *testing.T) {
 	client.await(fetch("192.0.2.101"), "^web ")
 
 	t.Log("the container is deleted")
+	mac := strings.TrimSpace(h.incus("config", "get", "web", "volatile.eth0.hwaddr"))
 	h.sh("incus delete --force web", "")
 	h.await("cat $INCUS_DIR/networks/br0/dnsmasq.leases", "^$")
 	h.sh(ask("other"), none)
@@ -34,6 +38,16 @@ func TestForwardOnABridgeDoesNotFollowALeaseToAnotherContainer(t *testing.T) {
 	h.sh("incus delete filtered; incus project create shop -c features.images=false -c features.profiles=false", "")
 	const static = "incus launch tiny next -n br0 -d eth0,ipv4.address=10.9.0.10"
 	h.sh("! "+static+" --project shop", "reserved for another project")
+
+	t.Log("its MAC address serves only its own project")
+	for _, setting := range []string{"-d eth0,hwaddr=", "-c volatile.eth0.hwaddr="} {
+		h.sh("! incus launch tiny thief -n br0 --project shop "+setting+mac, "MAC address .* is reserved for another project")
+		h.sh("incus delete thief --project shop", "")
+	}
+	h.sh("incus launch tiny heir -n br0 -d eth0,hwaddr="+mac, "")
+	h.serveWeb("heir")
+	client.await(fetch("192.0.2.101"), "^heir ")
+	h.sh("incus delete --force heir", "")
 
 	t.Log("a static address of the same project takes it, and the removal of the forward releases it")
 	h.sh(static, "")

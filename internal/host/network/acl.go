@@ -87,6 +87,9 @@ func (p Policy) Filters() bool { return p.Ingress.Action != "" }
 // that of the transactions is taken while it is held.
 type aclState struct {
 	sync.Mutex
+	// plugging keeps Plug and Adjust, which share it, out of the time in which SetACLs reserves addresses and replaces desired. A NIC
+	// would otherwise get its settings from the former state, and be filtered without an address. It is taken before all other locks.
+	plugging sync.RWMutex
 	// desired is nil until the first SetACLs. Until then, the rules of an earlier daemon stay as they are.
 	desired *ACLs
 	// nics has the plugged NICs of the kind bridged, by the name of the host end.
@@ -108,6 +111,7 @@ type aclState struct {
 // that changes nothing is cheap.
 func (m *Manager) SetACLs(ctx context.Context, desired ACLs) error {
 	a := &m.acls
+	a.plugging.Lock()
 	a.Lock()
 	if a.desired == nil {
 		m.loadNICs()
@@ -119,6 +123,7 @@ func (m *Manager) SetACLs(ctx context.Context, desired ACLs) error {
 	changed := a.desired == nil || !reflect.DeepEqual(*a.desired, desired)
 	allocated := desired.allocatedSince(a.desired)
 	a.desired = &desired
+	a.plugging.Unlock()
 	filtered := desired.filtered(a.nics)
 	if changed || a.err != nil || a.isOutdated() || enableBridgeFilters(ctx, filtered) != nil {
 		m.applyACLs(ctx)

@@ -98,8 +98,8 @@ func (m *Manager) markFiltered(n Network, filtered bool) error {
 	} else if err = setBridgeFilter(n.Name, 0); err == nil {
 		err = os.Remove(filepath.Join(m.dir(n), filteredFile))
 	}
-	if running := m.servers.Get(n.ID); err == nil && running != nil && m.startServer(running.network) != nil {
-		m.healthChanged(n.ID) // Start retries, and reports the cause
+	if err == nil {
+		m.resumeServer(m.servers.Get(n.ID))
 	}
 	return err
 }

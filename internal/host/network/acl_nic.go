@@ -264,7 +264,7 @@ func (m *Manager) reserveAddressesOf(n NIC, bridge ACLNetwork) error {
 		return err
 	}
 	record.NIC.Settings = bridge.reserve(record.NIC)
-	if err := m.allocateAddress(&record); err != nil {
+	if err := m.allocateAddress(&record, true); err != nil {
 		return err
 	}
 	if err := m.writeNICRecord(record); err != nil {

@@ -49,13 +49,7 @@ func (m *Manager) releaseLeasesOf(h Host, mac string) error {
 
 // deleteLeases removes lines from the lease file. dnsmasq reads that only when it starts, so it is restarted.
 func (m *Manager) deleteLeases(bridge Network, matches func(line string) bool) error {
-	if running := m.servers.Get(bridge.ID); running != nil {
-		defer func() {
-			if m.startServer(running.network) != nil {
-				m.healthChanged(bridge.ID) // Start retries, and reports the cause
-			}
-		}()
-	}
+	defer m.resumeServer(m.servers.Get(bridge.ID))
 	if err := m.stopServer(bridge); err != nil {
 		return err
 	}

@@ -81,6 +81,13 @@ func (m *Manager) startServer(n Network) error {
 	return nil
 }
 
+// resumeServer makes a server that was running, if any, run with its current arguments. The caller holds the network's lock.
+func (m *Manager) resumeServer(s *server) {
+	if s != nil && m.startServer(s.network) != nil {
+		m.healthChanged(s.network.ID) // Start retries, and reports the cause
+	}
+}
+
 // stopServer stops the DHCP and DNS server of a network, if it has one.
 func (m *Manager) stopServer(n Network) error {
 	m.servers.stop(n.ID)

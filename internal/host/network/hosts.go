@@ -81,6 +81,9 @@ func (m *Manager) addHost(n NIC) error {
 	if err := m.confine(n); err != nil {
 		return err
 	}
+	if m.isTenant(n) { // the first one must not be connected while dnsmasq serves the host's names
+		m.resumeServer(m.servers.Get(n.Settings.Host.NetworkID))
+	}
 	return durable.IgnoreMissing(os.Remove(m.retainedFile(n.retained())))
 }
 

@@ -38,8 +38,12 @@ type Config struct {
 	OnHealthChange func(id string)
 	// MACPattern, if set, returns the pattern for the MAC addresses of a project's bridges; see DeriveMAC.
 	MACPattern func(project string) string
-	// HasTenants, if set, reports whether tenants can use the network with an ID. Start applies a change of the answer.
+	// HasTenants, if set, reports whether tenants use the network with an ID. Start applies a change of the answer.
 	HasTenants func(id string) bool
+	// IsTenant, if set, reports whether a container is a tenant's.
+	IsTenant func(container string) bool
+	// ProjectOf, if set, returns the project of a container; "" if there is no such container.
+	ProjectOf func(container string) string
 	// ContainerPID returns the PID of a container's init process; 0 if it is not running. Overlays require it.
 	ContainerPID func(container string) int
 	// Peers, if set, returns the addresses whose routes a new subnet must not capture.

@@ -46,6 +46,8 @@ type Plugged struct {
 // Plug creates the host resources of a NIC, before the container receives it. Leftovers of the same NIC are removed
 // first. On failure, Plug rolls back.
 func (m *Manager) Plug(ctx context.Context, n NIC) (Plugged, error) {
+	m.acls.plugging.RLock()
+	defer m.acls.plugging.RUnlock()
 	defer m.nics.Lock(n.Container)()
 	if err := m.unplug(ctx, n.Container, n.Device); err != nil {
 		return Plugged{}, explain(err)
@@ -94,6 +96,9 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	if err != nil {
 		return Plugged{}, err
 	}
+	if err := m.checkTargets(n); err != nil {
+		return Plugged{}, err
+	}
 	record := nicRecord{NIC: n, Plugged: Plugged{Link: linkName(n, "p"), HostName: n.HostName}, Filtered: len(n.rules()) > 0}
 	switch n.Kind {
 	case "bridged", "p2p":
@@ -118,7 +123,7 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	if err := createNIC(record, parent); err != nil {
 		return Plugged{}, err
 	}
-	if err := m.allocateAddress(&record); err != nil {
+	if err := m.allocateAddress(&record, false); err != nil {
 		return Plugged{}, err
 	}
 	if err := m.set(ctx, record.NIC, record.Plugged.HostName); err != nil {

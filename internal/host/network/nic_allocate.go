@@ -42,14 +42,25 @@ func SLAACAddress(config map[string]string, mac string) string {
 	return append(slices.Clone(subnet.IP[:8]), linkLocal(mac)[8:]...).String()
 }
 
-// allocateAddress allocates an IPv4 address for a NIC that needs one and has none yet.
-func (m *Manager) allocateAddress(record *nicRecord) error {
+// allocateAddress allocates an IPv4 address for a NIC that needs one and has none yet. isConnected says that its container may be
+// talking to dnsmasq.
+func (m *Manager) allocateAddress(record *nicRecord, isConnected bool) error {
 	s := &record.NIC.Settings
 	if s.Pick == "" || s.Host.IPv4 != "" {
 		return nil
 	}
 	defer m.networks.Lock(s.Host.Network)()
-	address, err := m.pick(record.NIC)
+	address, isOwn, err := m.pick(record.NIC)
+	if err == nil && !isOwn && isConnected {
+		// dnsmasq may be rewriting its lease file, or may grant a lease before it reads the host file. The container would then
+		// use an address that its filter drops.
+		bridge := Network{ID: s.Host.NetworkID, Name: s.Host.Network}
+		defer m.resumeServer(m.servers.Get(bridge.ID))
+		if err := m.stopServer(bridge); err != nil {
+			return err
+		}
+		address, _, err = m.pick(record.NIC)
+	}
 	if err != nil {
 		return err
 	}
@@ -60,37 +71,43 @@ func (m *Manager) allocateAddress(record *nicRecord) error {
 	return m.writeHost(record.NIC)
 }
 
-// pick returns the NIC's current address, or a free one. The caller holds the network's lock.
-func (m *Manager) pick(n NIC) (string, error) {
+// pick returns the NIC's own address, or else a free one. The caller holds the network's lock.
+func (m *Manager) pick(n NIC) (address string, isOwn bool, err error) {
 	for _, t := range m.readTargets(n.Settings.Host.Network) {
 		if t.Client == n.HWAddr && inRanges(net.ParseIP(t.Address.String()), n.Settings.Pick) {
-			return t.Address.String(), nil
+			return t.Address.String(), true, nil
 		}
 	}
 	taken, err := m.taken(n)
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
 	for address, holder := range taken {
 		if holder == n.HWAddr && inRanges(net.ParseIP(address), n.Settings.Pick) {
-			return address, nil
+			return address, true, nil
 		}
 	}
 	start := binary.BigEndian.Uint32([]byte(linkName(n, ""))[:4]) // so that it is likely to be the same each time
 	for _, r := range api.ParseList(n.Settings.Pick) {
-		first, last, err := parseRange(r)
-		if err != nil || first.To4() == nil || last.To4() == nil {
-			continue
-		}
-		from, size := binary.BigEndian.Uint32(first.To4()), binary.BigEndian.Uint32(last.To4())-binary.BigEndian.Uint32(first.To4())+1
+		from, size := ipv4Range(r)
 		for i := range min(size, 1<<16) {
 			address := ipv4(from + (start%size+i)%size).String()
 			if _, isTaken := taken[address]; !isTaken {
-				return address, nil
+				return address, false, nil
 			}
 		}
 	}
-	return "", api.Errorf(api.Conflict, "No free address on network %q", n.Settings.Host.Network)
+	return "", false, api.Errorf(api.Conflict, "No free address on network %q", n.Settings.Host.Network)
+}
+
+// ipv4Range returns the first address and the size of a range FIRST-LAST. The size of an invalid range is 0.
+func ipv4Range(text string) (from, size uint32) {
+	first, last, err := parseRange(text)
+	if err != nil || first.To4() == nil || last.To4() == nil {
+		return 0, 0
+	}
+	from = binary.BigEndian.Uint32(first.To4())
+	return from, binary.BigEndian.Uint32(last.To4()) - from + 1
 }
 
 func inRanges(ip net.IP, ranges string) bool {

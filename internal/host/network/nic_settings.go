@@ -45,6 +45,8 @@ func (n NIC) keeps(other NIC) bool {
 // Adjust changes the Settings of an attached NIC. If anything else differs, it returns false and changes nothing: the
 // NIC must then be replaced. An interrupted Adjust can be repeated, and Unplug finds all its resources.
 func (m *Manager) Adjust(ctx context.Context, n NIC) (done bool, err error) {
+	m.acls.plugging.RLock()
+	defer m.acls.plugging.RUnlock()
 	defer m.nics.Lock(n.Container)()
 	record, ok, err := m.readNICRecord(n.Container, n.Device)
 	if n.Kind == "physical" && record.NIC.Kind == "bridged" { // the parent is a bridge; see plug
@@ -61,6 +63,9 @@ func (m *Manager) Adjust(ctx context.Context, n NIC) (done bool, err error) {
 	}
 	if !record.Changing && reflect.DeepEqual(record.NIC, n) {
 		return true, nil
+	}
+	if err := m.checkTargets(n); err != nil {
+		return false, err
 	}
 	err = m.adjust(ctx, record, n)
 	return err == nil, explain(err)
@@ -83,7 +88,7 @@ func (m *Manager) adjust(ctx context.Context, record nicRecord, n NIC) error {
 	if err := m.unset(former, hostName, n.Settings); err != nil {
 		return err
 	}
-	if err := m.allocateAddress(&record); err != nil {
+	if err := m.allocateAddress(&record, true); err != nil {
 		return err
 	}
 	n.Settings.Host = record.NIC.Settings.Host

@@ -215,7 +215,7 @@ func (r *Reconciler) apply(ctx context.Context, view *raftstore.View, p plan, cu
 	}
 	var problems error
 	if current { // a stale view may lack a target, whose owner would then be forgotten
-		problems = r.keepTargets(ctx, view, all.Networks, p)
+		problems = r.keepTargets(ctx, view, all.Networks)
 	}
 	for _, id := range ids {
 		problems = errors.Join(problems, r.setRules(ctx, id, p.networks[id]))

@@ -1,6 +1,7 @@
 package forwards
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,19 +26,24 @@ func isDead(view *state.View, f *state.Forward, target string) bool {
 	return !isUsed
 }
 
-// keepTargets keeps DHCP on some networks from giving the targets of a plan to other containers. An overlay needs no such help,
+// keepTargets keeps DHCP on some networks from giving the targets of forwards to other containers. An overlay needs no such help,
 // because the cluster allocates its addresses.
-func (r *Reconciler) keepTargets(ctx context.Context, view *raftstore.View, networkIDs []string, p plan) (problems error) {
+func (r *Reconciler) keepTargets(ctx context.Context, view *raftstore.View, networkIDs []string) (problems error) {
 	for _, id := range networkIDs {
 		e, ok := view.Entity(id)
 		if !ok {
 			continue
 		}
-		var targets []netip.Addr
-		if !e.IsOverlay() {
-			targets = collect.Map(p.networks[id].rules, func(rule network.DNAT) netip.Addr { return rule.Target })
+		targets := map[netip.Addr]string{}
+		for _, f := range view.Forwards(id) {
+			if e.IsOverlay() || !f.AppliesTo(r.env.Store.ID()) {
+				continue
+			}
+			for _, a := range f.Targets() {
+				targets[a] = cmp.Or(targets[a], f.Reserved[a.String()])
+			}
 		}
-		owned, err := r.host.KeepTargets(network.Network{ID: id, Name: e.Name}, targets)
+		owned, err := r.host.KeepTargets(network.Network{ID: id, Name: e.Name, Config: e.Config}, targets)
 		problems = errors.Join(problems, err)
 		if len(owned) == 0 || !view.HasQuorum() || !view.Has(state.FeatureLeasedTargets) {
 			continue
@@ -54,7 +60,9 @@ func (r *Reconciler) reserveLeases(ctx context.Context, view *state.View, e *sta
 	member := r.env.Store.ID()
 	for _, i := range view.InstancesOn(member) {
 		for _, nic := range view.BridgedNICs(i, e, netip.IPv4Unspecified()) {
-			n := slices.IndexFunc(targets, func(t network.Target) bool { return t.Client == nic.HWAddr && t.Address.Is4() })
+			n := slices.IndexFunc(targets, func(t network.Target) bool {
+				return t.Container == i.ID && t.Client == nic.HWAddr && t.Address.Is4()
+			})
 			if n < 0 || nic.Address.IsValid() {
 				continue
 			}

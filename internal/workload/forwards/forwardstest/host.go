@@ -31,7 +31,9 @@ func (*Host) SetChain(context.Context, network.Chain) error { return nil }
 func (*Host) SetDNAT(context.Context, string, string, []network.DNAT) error { return nil }
 
 // KeepTargets does nothing.
-func (*Host) KeepTargets(network.Network, []netip.Addr) ([]network.Target, error) { return nil, nil }
+func (*Host) KeepTargets(network.Network, map[netip.Addr]string) ([]network.Target, error) {
+	return nil, nil
+}
 
 // DropFlowsTo does nothing.
 func (*Host) DropFlowsTo([]netip.Addr) error { return nil }
