@@ -12,19 +12,20 @@ import (
 // maxCandidates limits the certificates that an error names.
 const maxCandidates = 10
 
-// addNamesakes adds the certificates with the name text to those whose fingerprints begin with it. A whole fingerprint is never
-// ambiguous, whatever the names are.
-func addNamesakes(found []api.Certificate, text string, c *caller, view *raftstore.View) []api.Certificate {
+// minFingerprintPrefix is the length from which a text may be the beginning of a fingerprint. A shorter one, such as "db", is a name.
+// It would otherwise match another client by chance, also if the certificate of that name is gone.
+const minFingerprintPrefix = 6
+
+// matchingCertificates returns the certificates that have the name text, or whose fingerprints begin with it. A whole fingerprint is
+// never ambiguous, whatever the names are.
+func matchingCertificates(text string, c *caller, view *raftstore.View) []api.Certificate {
 	prefix := strings.ToLower(text)
-	if len(found) == 1 && found[0].Fingerprint == prefix {
+	if found := c.certificates(view, prefix); len(found) == 1 && found[0].Fingerprint == prefix {
 		return found
 	}
-	for _, cert := range c.certificates(view, "") {
-		if cert.Name == text && !strings.HasPrefix(cert.Fingerprint, prefix) {
-			found = append(found, cert)
-		}
-	}
-	return found
+	return collect.Filter(c.certificates(view, ""), func(cert api.Certificate) bool {
+		return cert.Name == text || len(prefix) >= minFingerprintPrefix && strings.HasPrefix(cert.Fingerprint, prefix)
+	})
 }
 
 // errAmbiguousCertificate names the candidates, but only to an administrator.

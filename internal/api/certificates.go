@@ -52,10 +52,11 @@ func findCertificate(c *call, view *raftstore.View) (api.Certificate, error) {
 	if text == "" {
 		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found")
 	}
-	found := addNamesakes(c.caller.certificates(view, strings.ToLower(text)), text, &c.caller, view)
+	found := matchingCertificates(text, &c.caller, view)
 	switch len(found) {
 	case 0:
-		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found").WithHint("see incus config trust list")
+		return api.Certificate{}, api.Errorf(api.NotFound, "Certificate not found").
+			WithHint("use a name, or at least %d digits of a fingerprint; see incus config trust list", minFingerprintPrefix)
 	case 1:
 		return found[0], nil
 	}

@@ -240,6 +240,16 @@ func TestCertificateIsFoundByAnUnambiguousName(t *testing.T) {
 		}
 	}
 	wantRefusal(t, b.do(remove("laptop")), 404, api.NotFound, "Certificate not found")
+	bystander := add("bystander")
+	short := bystander[:2] // such as "db"
+	wantRefusal(t, b.do(remove(short)), 404, api.NotFound, "Certificate not found")
+	named := add(short)
+	if got := get[api.Certificate](b, "/1.0/certificates/"+short); got.Fingerprint != named {
+		t.Errorf("%s is %q", short, got.Name)
+	}
+	if got := get[api.Certificate](b, "/1.0/certificates/"+bystander[:minFingerprintPrefix]); got.Name != "bystander" {
+		t.Errorf("the prefix is %q", got.Name)
+	}
 	add("phone")
 	byTenant := request{method: "GET", path: "/1.0/certificates/phone", cert: b.trustClient(true, "default")}
 	wantRefusal(t, b.do(byTenant), 404, api.NotFound, "Certificate not found")

@@ -113,7 +113,7 @@ func serverEndpoints() map[string]endpoint {
 		"POST /1.0/certificates": describe("Add a certificate, or issue or redeem a token",
 			note("With `token`, the operation holds a new certificate add token. An untrusted client must send `trust_token` or, to join, `password`."),
 			accepts[api.CertificatesPost](), created, async),
-		"GET /1.0/certificates/{fingerprint}":    describe("Get a certificate", note("A unique prefix of the fingerprint is enough."), object[api.Certificate]()),
+		"GET /1.0/certificates/{fingerprint}":    describe("Get a certificate", note("A name, or six digits, are enough if unique."), object[api.Certificate]()),
 		"PUT /1.0/certificates/{fingerprint}":    describe("Replace a certificate", edits[api.CertificatePut]()),
 		"PATCH /1.0/certificates/{fingerprint}":  describe("Update a certificate", edits[api.CertificatePut]()),
 		"DELETE /1.0/certificates/{fingerprint}": describe("Remove a certificate from the trust store", done),

@@ -377,7 +377,7 @@ func trustRemoveCommand(a *cli.App) *cobra.Command {
 		Short:   "Remove a certificate from the trust store",
 		Long: "Remove a certificate from the trust store.\n\n" +
 			"Each member rejects the client as soon as it applies the change, including on open connections. The\n" +
-			"name or a prefix of the fingerprint is sufficient if it matches only one certificate.",
+			"name or the first six digits of the fingerprint are sufficient if they match only one certificate.",
 		Example:           "  incus config trust remove laptop\n  incus config trust remove 3fe578c8392c",
 		Args:              oneArgWithRemote,
 		ValidArgsFunction: completeFingerprints(a),
