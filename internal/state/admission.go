@@ -151,7 +151,7 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 		return nil, nil // the same joiner again; the first answer was lost
 	}
 	m = m.Clone()
-	if err := tx.replaceMember(m, b.Entities); err != nil {
+	if err := tx.replaceMember(m, b.Entities, b.FormerID); err != nil {
 		return nil, err
 	}
 	tx.succeedAwaited(m, b)
@@ -272,8 +272,9 @@ func (tx *readTx) checkFreeAddress(address, fingerprint, replaced string) error 
 
 // replaceMember installs m, which is about to become active, as the successor of the member that it replaces. That
 // member leaves in the same command. m inherits its roles, groups, configuration, failure domain and description, and
-// the volumes and instances on the disks that m has recovered. created is m's state of the cluster's pools.
-func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember) error {
+// the volumes and instances on the disks that m has recovered. created is m's state of the cluster's pools, and formerID
+// is MemberActivate.FormerID.
+func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember, formerID string) error {
 	replaced := m.Replacing
 	if replaced == "" {
 		return nil
@@ -312,5 +313,8 @@ func (tx *transaction) replaceMember(m *Member, created map[string]EntityMember)
 	tx.inheritRows(old.ID, m.ID)
 	tx.inheritReplicas(old.ID, m.ID, created)
 	tx.removeMember(old)
+	if formerID != old.ID { // otherwise the server has returned with the disk that has the key
+		tx.exposeKey(old.Name)
+	}
 	return nil
 }

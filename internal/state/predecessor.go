@@ -164,6 +164,9 @@ func (tx *transaction) succeedAwaited(m *Member, b *MemberActivate) {
 			tx.inheritInstances(r.ID, m.ID, b.Entities)
 			tx.inheritVolumes(r.ID, m.ID, b.Entities)
 			tx.inheritRows(r.ID, m.ID)
+			if b.FormerID != r.ID { // as in replaceMember
+				tx.exposeKey(r.Name)
+			}
 			tx.stopAwaiting(r)
 		case !hasData(tx.Txn, r.ID):
 			tx.stopAwaiting(r)

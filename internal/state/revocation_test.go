@@ -115,3 +115,27 @@ func TestOnlyAForcedRemovalExposesTheKey(t *testing.T) {
 		t.Errorf("after the rotation: %v, %+v", c.KeyExposedTo, c.Revocations)
 	}
 }
+
+func TestReplacementByAnotherServerExposesTheKey(t *testing.T) {
+	for _, isRestored := range []bool{false, true} {
+		for formerID, want := range map[string][]string{"": {"lost"}, "id-lost": nil} {
+			w := newCluster(t)
+			w.join("id-lost", "lost", "fp-lost")
+			token := w.tokenBody("tid-new", "lost")
+			if isRestored {
+				w.must(KindClusterRestore, restoreBody("node1"))
+				token.Token.Returns = true
+			} else {
+				w.offline("id-lost")
+				token.Token.Replaces = "id-lost"
+			}
+			w.must(KindTokenIssue, token)
+			w.claim("tid-new", "lost", "fp-new")
+			w.admit("id-new", "lost", "fp-new")
+			w.must(KindMemberActivate, MemberActivate{ID: "id-new", FormerID: formerID})
+			if got := w.s.View().Cluster().KeyExposedTo; !slices.Equal(got, want) {
+				t.Errorf("restored: %t, former ID %q: got %v", isRestored, formerID, got)
+			}
+		}
+	}
+}

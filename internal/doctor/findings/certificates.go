@@ -61,8 +61,8 @@ func (d *diagnosis) exposedKey() {
 		return
 	}
 	d.add(api.SeverityWarning, KeyExposed, nil,
-		fmt.Sprintf("The forced removal of %s has left the cluster key on disks outside the cluster: whoever has them can "+
-			"impersonate the cluster to its clients", strings.Join(d.KeyExposedTo, ", ")),
+		fmt.Sprintf("The replacement or forced removal of %s has left the cluster key on disks outside the cluster: whoever has "+
+			"them can impersonate the cluster to its clients", strings.Join(d.KeyExposedTo, ", ")),
 		"run incus cluster rotate-key, and add the clients' remotes again; change the credentials of the backup repositories, "+
 			"which are on those disks too (docs/explanation/security.md)")
 }
