@@ -78,6 +78,8 @@ type caller struct {
 	// since is closed when members or certificates have changed since the caller was identified; nil if that is not
 	// known.
 	since <-chan struct{}
+	// permitTarget repeats the check that a restricted client may use the instance or volume of the request; nil if there is none.
+	permitTarget func(*state.View) error
 	// record is what the audit log will say about the request; nil if it is not recorded.
 	record *audit.Request
 }
@@ -344,8 +346,9 @@ func (s *Server) confirm(c *call) error {
 
 func errRevoked() error { return api.Errorf(api.NotAuthorized, "not authorized any more") }
 
-// whileTrusted returns a context that ends when the caller loses permissions, with api.NotAuthorized as its cause. A
-// untrusted client has no permissions to lose. cancel waits until the goroutine that checks has ended.
+// whileTrusted returns a context that ends when the caller loses permissions, with api.NotAuthorized as its cause, or when the
+// target of a restricted client gets access to the host, with api.ProjectRestricted. An untrusted client has no permissions to lose.
+// cancel waits until the goroutine that checks has ended.
 func (s *Server) whileTrusted(ctx context.Context, c *caller) (_ context.Context, cancel func()) {
 	ctx, end := context.WithCancelCause(ctx)
 	if c.kind&trusted == 0 {
@@ -362,8 +365,16 @@ func (s *Server) whileTrusted(ctx context.Context, c *caller) (_ context.Context
 				end(errRevoked())
 				return
 			}
+			changed := view.WatchMembers() // this also reports changes of certificates
+			if c.kind == RestrictedClient && c.permitTarget != nil {
+				if err := c.permitTarget(view.View); err != nil {
+					end(err)
+					return
+				}
+				changed = view.Watch()
+			}
 			select {
-			case <-view.WatchMembers(): // this also reports changes of certificates
+			case <-changed:
 			case <-recheck.C:
 			case <-ctx.Done():
 				return

@@ -61,7 +61,7 @@ func instanceFiles(handle fileHandler) handler {
 func volumeFiles(handle fileHandler) handler {
 	return confirmed(streamToHome(func(s *Server, c *call, view *raftstore.View, row *state.Entity) (reply, error) {
 		if onlyReads := (c.Method == http.MethodGet || c.Method == http.MethodHead) && path.Base(c.URL.Path) == "files"; !onlyReads {
-			if err := c.tenant(view.View).PermitVolume(row.ID); err != nil {
+			if err := c.writeVolume(view.View, row.ID); err != nil {
 				return reply{}, err
 			}
 		}

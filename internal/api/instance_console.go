@@ -97,7 +97,7 @@ func (s *Server) consolePost(c *call, _ *raftstore.View, i *state.Instance, post
 			case s.cfg.Daemon.Stopping():
 				return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 			}
-			return err
+			return cmp.Or(lostAccess(ctx), err)
 		})
 	})
 	if err != nil {

@@ -70,7 +70,7 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance, post
 		if ctx.Err() != nil && s.cfg.Daemon.Stopping() { // the daemon has killed the command, or truncated its output
 			return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 		}
-		return err
+		return cmp.Or(lostAccess(ctx), err)
 	})
 	if err != nil {
 		s.sockets.withdraw(offered)

@@ -21,7 +21,7 @@ func (s *Server) findInstance(c *call) (*raftstore.View, *state.Instance, error)
 	view = s.cfg.Instances.Status.WithLocalRecords(view)
 	if i, ok := view.InstanceNamed(project, c.name("name")); ok {
 		if c.usesInstance {
-			err = c.tenant(view.View).PermitUse(i)
+			err = c.useInstance(view.View, i)
 		}
 		return view, i, err
 	}

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -21,6 +23,34 @@ func (rt *Route) usesInstance() bool {
 	}
 	resource, _, _ := strings.Cut(rest[1:], "/")
 	return isInstance && !slices.Contains([]string{"access", "backups", "history", "snapshots", "snapshots-with-volumes", "state"}, resource)
+}
+
+// useInstance refuses a restricted client an instance with access to the host. It also ends the streams of the call when the instance
+// gets such access; see whileTrusted.
+func (c *call) useInstance(view *state.View, i *state.Instance) error {
+	by := c.caller.requestor()
+	c.caller.permitTarget = func(later *state.View) error {
+		if current, ok := later.Instance(i.ID); ok {
+			return later.Tenant(by).PermitUse(current)
+		}
+		return nil
+	}
+	return view.Tenant(by).PermitUse(i)
+}
+
+// writeVolume is useInstance for a call that can write to a custom volume.
+func (c *call) writeVolume(view *state.View, id string) error {
+	by := c.caller.requestor()
+	c.caller.permitTarget = func(later *state.View) error { return later.Tenant(by).PermitVolume(id) }
+	return c.caller.permitTarget(view)
+}
+
+// lostAccess returns the refusal with which whileTrusted has ended ctx; nil if it has not.
+func lostAccess(ctx context.Context) error {
+	if cause := context.Cause(ctx); errors.Is(cause, api.NotAuthorized) || errors.Is(cause, api.ProjectRestricted) {
+		return cause
+	}
+	return nil
 }
 
 // permitAction refuses a restricted client every change of state but the stop, if the instance has access to the host.

@@ -125,6 +125,7 @@ const (
 	FeatureRevocations       Feature = 6 // revocations are counted, so that they are backed up at once
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 	FeatureSetuidOption      Feature = 6 // security.setuid on disks
+	FeatureStartedWith       Feature = 6 // Instance.StartedWith
 	FeatureTenantHostNames   Feature = 6 // by default, a network that tenants can use does not serve the host's /etc/hosts
 )
 

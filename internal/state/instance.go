@@ -49,6 +49,8 @@ type Instance struct {
 	Phase      string `json:"phase"`
 	// Running is the desired power state. It is set before the container starts, and cleared after it has stopped.
 	Running bool `json:"running,omitempty"`
+	// StartedWith has the lastingKeys of the last start, while Running is set. Command version 6 introduced it.
+	StartedWith map[string]string `json:"started_with,omitempty"`
 	// Held suspends boot.autostart=true until the next change of the power state, because another copy may be running.
 	Held bool `json:"held,omitempty"`
 	// Failure is why autostart or, in the phase InstanceDeleting, the deletion has failed; empty otherwise.
@@ -122,6 +124,7 @@ func (i *Instance) Clone() *Instance {
 	c.Profiles = slices.Clone(i.Profiles)
 	c.Config = maps.Clone(i.Config)
 	c.Devices = maps.Clone(i.Devices)
+	c.StartedWith = maps.Clone(i.StartedWith)
 	return &c
 }
 

@@ -263,6 +263,10 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	i.Running = b.Running || b.Stay
 	if b.Event == "started" || b.Event == "restarted" {
 		i.LastUsedAt = tx.now
+		i.StartedWith = lastingKeys(expanded(tx.Txn, i).Config)
+	}
+	if !i.Running || !tx.has(FeatureStartedWith) {
+		i.StartedWith = nil
 	}
 	if b.Supersede {
 		i.Generation++

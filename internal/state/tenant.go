@@ -119,7 +119,29 @@ func (t *Tenant) hostAccess(i *Instance) *api.Error {
 			return err
 		}
 	}
+	if !i.Running || len(i.StartedWith) == 0 {
+		return nil
+	}
+	if err := t.violation("instance", &Profile{Project: i.Project, Name: i.Name, Config: i.StartedWith}, reachHost); err != nil {
+		return err.WithHint("the container keeps that setting until it stops")
+	}
 	return nil
+}
+
+// lastingKeys returns the keys of a configuration that expose the host, and that a container keeps until it stops; nil if there are none.
+// It omits the texts that may be long, since no restriction depends on them.
+func lastingKeys(config map[string]string) (lasting map[string]string) {
+	for _, key := range []string{"raw.apparmor", "raw.lxc", "raw.seccomp", "security.syscalls.allow"} {
+		if config[key] != "" {
+			collect.Put(&lasting, key, "set")
+		}
+	}
+	for _, key := range []string{"raw.idmap", "security.syscalls.deny_default"} {
+		if config[key] != "" {
+			collect.Put(&lasting, key, config[key])
+		}
+	}
+	return lasting
 }
 
 // PermitUse refuses an instance through which the tenant would reach the host, by running programs in it or by changing its files.
@@ -165,6 +187,21 @@ func (t *Tenant) permitVolume(id, except string) error {
 	if ok && slices.ContainsFunc(t.view.OtherUsers(volume, except), func(i *Instance) bool { return t.hostAccess(i) != nil }) {
 		return forbidden("A restricted client cannot write to the volume %q, which an instance with access to the host mounts", volume.Name).
 			WithHint("use another volume, or attach this one with readonly=true")
+	}
+	return nil
+}
+
+// PermitVolumeName refuses to give a volume with content a name that an instance with access to the host has in a disk. A disk can
+// name a missing volume, such as an optional one, and mounts it at the next start.
+func (t *Tenant) PermitVolumeName(project, pool, name string) error {
+	if t == nil {
+		return nil
+	}
+	for _, i := range t.view.instancesNaming(project, pool, name) {
+		if ownerOf(t.view.txn, i.Project, ProjectFeatureVolumes) == project && t.hostAccess(i) != nil {
+			return forbidden("A restricted client cannot write to the volume %q, which an instance with access to the host names", name).
+				WithHint("choose another name")
+		}
 	}
 	return nil
 }

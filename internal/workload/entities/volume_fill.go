@@ -30,6 +30,9 @@ func (s *Service) PrepareFill(ctx context.Context, view *raftstore.View, at Volu
 	if err != nil {
 		return nil, err
 	}
+	if err := view.Tenant(by).PermitVolumeName(body.Project, body.Pool, body.Name); err != nil {
+		return nil, err
+	}
 	body.Filling, body.CreatedAt = true, createdAt
 	if err := view.CheckFill(&body); err != nil {
 		return nil, err

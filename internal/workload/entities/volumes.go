@@ -138,6 +138,9 @@ func (s *Service) RenameVolume(ctx context.Context, at VolumeAt, newName string,
 	if err != nil {
 		return "", err
 	}
+	if err := view.Tenant(by).PermitVolumeName(row.Project, row.Pool, newName); err != nil {
+		return "", err
+	}
 	return homes(view, []*state.Entity{row}), s.rename(ctx, row, newName, by)
 }
 
