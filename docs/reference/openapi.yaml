@@ -920,7 +920,7 @@ paths:
       operationId: certificates_fingerprint_get
       tags: [certificates]
       summary: Get a certificate
-      description: 'A unique prefix of the fingerprint is enough. Access: trusted clients; a restricted client only within its projects.'
+      description: 'A name, or six digits, are enough if unique. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: fingerprint
           in: path

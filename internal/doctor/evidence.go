@@ -25,7 +25,8 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	e.Clustered = view.Cluster().Enabled
 	e.KeyExposedTo = view.Cluster().KeyExposedTo
 	e.Tenants, e.OpenProjects = tenantsOf(view.View), openProjectsOf(view.View)
-	e.ACLBypasses = aclBypassesOf(view.View)
+	e.ACLBypasses, e.MemberRules = aclBypassesOf(view.View), memberRulesOf(view.View)
+	e.HostNamesServed = view.BridgesWithHostNames()
 	e.SharedVolumes = sharedVolumesOf(view.View)
 	e.Elections = electionsOf(view.View)
 	if r, ok := view.Rollout(); ok {

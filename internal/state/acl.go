@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"slices"
 
 	"incusd/api"
@@ -108,7 +109,9 @@ func (tx *readTx) checkACL(a *ACL) error {
 	for _, direction := range []aclrule.Direction{aclrule.Ingress, aclrule.Egress} {
 		seen := map[api.NetworkACLRule]int{}
 		for n, text := range a.written(direction) {
-			if err := tx.checkACLRule(a.Project, direction, text); err != nil {
+			if err := tx.checkACLRule(a.Project, direction, text); errors.Is(err, api.UpgradeUnfinished) {
+				return err
+			} else if err != nil {
 				return api.Errorf(api.ConfigInvalid, "Invalid %s rule %d: %v", direction, n, err).
 					WithHint("incus network acl rule add --help describes the fields of a rule")
 			}
@@ -134,7 +137,8 @@ func (tx *readTx) checkACLRule(project string, direction aclrule.Direction, text
 
 func (tx *readTx) checkSubjects(project, field string, s aclrule.Subjects) error {
 	if s.Internet && !tx.has(FeatureInternetSubject) { // an older member rejects it too, as an unknown subject
-		return badRequest("Invalid %s: @internet needs the store format 6; finish the upgrade of the cluster", field)
+		return api.Errorf(api.UpgradeUnfinished, "The subject @internet needs the store format 6, which the cluster does not have yet").
+			WithHint("upgrade all members; if a rollout holds the format, release it with: incus cluster rollout finish")
 	}
 	for _, name := range s.ACLs {
 		if _, ok := tx.view().ACL(project, name); !ok {

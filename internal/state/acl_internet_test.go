@@ -11,7 +11,7 @@ func TestInternetSubjectAndHostSubnetsNeedVersion6(t *testing.T) {
 	w := clusterAtVersion(t, 5)
 	report := HostAddresses{MemberID: "id1", Addresses: []string{"192.0.2.1"}}
 	report.Subnets = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
-	w.refused(api.ConfigInvalid, ACLs.Command("create"), ObjectCreate[ACL]{aclOf("web", "@internet")})
+	w.refused(api.UpgradeUnfinished, ACLs.Command("create"), ObjectCreate[ACL]{aclOf("web", "@internet")})
 	if report.requires() != FeatureInternetSubject {
 		t.Error("an older member would be sent the subnets")
 	}

@@ -116,21 +116,35 @@ func (tx *transaction) checkRelays() error {
 		instances = instanceTable.list(tx.Txn, primary)
 	}
 	for _, i := range instances {
-		has := relayBypasses(tx.Txn, i)
-		var had []RelayBypass
-		if former, ok := instanceTable.get(tx.before, primary, i.ID); ok && len(has) > 0 {
-			had = relayBypasses(tx.before, former)
+		if err := tx.permitRelays(i); err != nil {
+			return err
 		}
-		for _, b := range has {
-			if slices.Contains(had, b) {
-				continue
-			}
-			cause, next := b.Describe(i)
-			if !tx.mayDisclose(i.Project) {
-				cause = "A proxy device of another project has no NAT, and bypasses a rule on the client's address"
-			}
-			return api.Errorf(api.ConfigInvalid, "%s", cause).WithHint("%s", next)
+	}
+	return nil
+}
+
+// permitRelays rejects a bypass that an instance did not have before the command.
+func (tx *transaction) permitRelays(i *Instance) error {
+	has := relayBypasses(tx.Txn, i)
+	var had []RelayBypass
+	if former, ok := instanceTable.get(tx.before, primary, i.ID); ok && len(has) > 0 {
+		had = relayBypasses(tx.before, former)
+	}
+	for _, b := range has {
+		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) {
+			continue
 		}
+		cause, next := b.Describe(i)
+		if !tx.mayDisclose(i.Project) {
+			cause = "A proxy device of another project has no NAT, and bypasses a rule on the client's address"
+		}
+		switch tx.cmd.Kind {
+		case KindInstanceRestore:
+			next = "restore only the files, with --diskonly"
+		case KindInstanceCreate:
+			next += fmt.Sprintf("; a copy, an import or a restore takes -d %s,KEY=VALUE", b.Device)
+		}
+		return api.Errorf(api.ConfigInvalid, "%s", cause).WithHint("%s", next)
 	}
 	return nil
 }

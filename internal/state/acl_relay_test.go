@@ -112,3 +112,32 @@ func TestExistingRelayBypassStaysButCannotGrow(t *testing.T) {
 	}
 	w.rejectedWith(bypassText, ACLs.Command("update"), w.ingressUpdate("source=192.0.2.1", "action=drop source=192.0.2.9"))
 }
+
+func TestExistingRelayBypassMovesAndIsRestored(t *testing.T) {
+	w := movable(t, true)
+	for _, m := range w.s.View().Members() {
+		w.must(KindEntityDefine, EntityDefine{ID: "br0", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge", MemberID: m.ID})
+	}
+	w.must(KindEntityCreate, EntityCreate{ID: "br0", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge"})
+	w.createACL("web", "192.0.2.1")
+	create := onBridge(2, "id1", ACLsKey+"=web")
+	create.Instance.Devices["http"], create.Relays = relayOf(), []string{"other"}
+	w.rejectedWith("has no NAT", KindInstanceCreate, create)
+	create.Relays = []string{"http"}
+	w.must(KindInstanceCreate, create)
+	w.must(KindInstanceSettle, InstanceSettle{ID: "i2"})
+
+	i := w.instance("i2")
+	w.must(KindMoveBegin, MoveBegin{ID: "m", Subject: i.ID, Generation: i.Generation, Target: "id2", Instance: &InstanceChange{
+		Project: i.Project, Name: "renamed", Root: "r2", Profiles: i.Profiles, Devices: i.Clone().Devices,
+	}})
+	w.must(KindMoveSwitch, MoveSwitch{ID: "m"})
+
+	i = w.instance("i2")
+	restore := InstanceRestore{ID: "i2", Generation: i.Generation, Spare: "r3"}
+	restore.Update = InstanceUpdate{Expect: i.Hash(), Profiles: i.Profiles, Devices: i.Clone().Devices}
+	restore.Update.Devices["more"] = relayOf("listen=tcp:0.0.0.0:8081")
+	w.rejectedWith("has no NAT", KindInstanceRestore, restore)
+	delete(restore.Update.Devices, "more")
+	w.must(KindInstanceRestore, restore)
+}

@@ -196,7 +196,7 @@ func samples() []sample {
 			Keys: []string{"user.a"}, MoreKeys: 2, Result: api.AuditFailure, Reason: "conflict"}}}},
 		{KindWarningDelete, 1, WarningDelete{UUID: "w1"}},
 		{KindInstanceCreate, 1, InstanceCreate{
-			Instance: instance, Addresses: map[string][]string{"eth0": {"10.0.0.2"}}, Attached: []string{"br0"},
+			Instance: instance, Addresses: map[string][]string{"eth0": {"10.0.0.2"}}, Attached: []string{"br0"}, Relays: []string{"http"},
 		}},
 		{KindInstanceUpdate, 1, InstanceUpdate{ID: "i1", Generation: 2, Expect: "hash", Description: "text", Architecture: "x86_64", Ephemeral: true, Profiles: []string{"default"},
 			Config: options, Devices: map[string]map[string]string{"root": {"type": "disk", "path": "/"}}}},
@@ -311,7 +311,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange: "-timeout", KindHostAddresses: "-subnets",
-	KindInstanceCreate: "-attached", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
+	KindInstanceCreate: "-relays", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
 	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time",

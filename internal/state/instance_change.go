@@ -41,14 +41,17 @@ type InstanceCreate struct {
 	Addresses map[string][]string `json:"addresses,omitempty"`
 	// Attached has the View.ForeignNetworks of the instance that this one is restored from. Command version 5 introduced it.
 	Attached []string `json:"attached,omitempty"`
+	// Relays names the proxy devices that may bypass an ACL, because the instance is restored with them. Command version 6 introduced it.
+	Relays []string `json:"relays,omitempty"`
 }
 
 func (b *InstanceCreate) requires() Feature {
-	return max(requiredIf(len(b.Addresses) > 0, FeatureImportIdentity), requiredIf(len(b.Attached) > 0, FeatureForeignNetworks))
+	return max(requiredIf(len(b.Addresses) > 0, FeatureImportIdentity), requiredIf(len(b.Attached) > 0, FeatureForeignNetworks),
+		requiredIf(len(b.Relays) > 0, FeatureRelayCheck))
 }
 
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
-	tx.importedAddresses = b.Addresses
+	tx.importedAddresses, tx.keptRelays = b.Addresses, b.Relays
 	i := b.Instance.Clone()
 	i.Phase, i.CreatedAt, i.Running = InstanceCreating, tx.now, false
 	if imported := b.Instance.CreatedAt; tx.has(FeatureBackups) && imported.Unix() > 0 && imported.Before(tx.now) {

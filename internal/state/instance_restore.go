@@ -53,6 +53,11 @@ func applyInstanceRestore(tx *transaction, b *InstanceRestore) (any, error) {
 		if err := checkKey("root file system ID", b.Spare); err != nil {
 			return nil, err
 		}
+		if tx.has(FeatureRelayCheck) { // before the owner stops the container
+			if err := tx.permitRelays(next); err != nil {
+				return nil, err
+			}
+		}
 		if err := tx.beginReplacements(old, b.Spare, b.Volumes); err != nil {
 			return nil, err
 		}

@@ -26,6 +26,12 @@ func TestFormat6KeepsTheHostsNamesOnExistingNetworks(t *testing.T) {
 		}
 	}
 
+	if got := w.s.View().BridgesWithHostNames(); len(got) != 1 || got[0] != "shared" {
+		t.Errorf("these networks serve the host's names to tenants: %v", got)
+	}
+
+	w.restrictedProject("closed")
+	requireTenantNetworks(0)
 	w.restrictedProject("new", restrictedNetworks+"=private")
 	requireTenantNetworks(1)
 }

@@ -59,6 +59,8 @@ type transaction struct {
 	recovers bool
 	// leases is EntityUpdate.Leases, and importedAddresses is InstanceCreate.Addresses, for followOverlays.
 	leases, importedAddresses map[string][]string
+	// keptRelays is InstanceCreate.Relays, for checkRelays.
+	keptRelays []string
 }
 
 // follow ends every command: it updates the rows that depend on those that the command has changed. An error rejects

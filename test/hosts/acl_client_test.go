@@ -45,6 +45,18 @@ func TestRuleOnTheClientHoldsWhereverTheContainersRun(t *testing.T) {
 	one.sh("incus config device set other eth0 security.acls=permit", "")
 	require("^other ", "refused")
 
+	t.Log("the doctor names a rule that allows the members in place of the clients")
+	const memberRules = "incus cluster doctor 2>&1 | grep acl_names_members || true"
+	one.sh(memberRules, "^$")
+	one.sh("incus network acl create members; incus config device set web eth0 security.acls=members", "")
+	for _, source := range []string{"10.9.0.0/24", "10.9.0.2-10.9.0.254"} {
+		one.sh("incus network acl rule add members ingress action=allow source="+source, "")
+		one.sh(memberRules, "network ACL members for the source "+source+" allows the members' addresses on br0")
+	}
+	one.sh("incus network acl rule remove members ingress source=10.9.0.2-10.9.0.254", "")
+	one.sh("incus network acl rule add members ingress action=allow source=192.0.2.1", "")
+	one.sh(memberRules, "^$")
+
 	t.Log("a connection survives the check of a new daemon, on both members")
 	one.sh(`incus network forward port add br0 192.0.2.52 tcp 80 other --create --target server2; incus network acl create shopnet`, "")
 	client.sh("ip route add 192.0.2.52 via 192.0.2.102", "")

@@ -1,6 +1,10 @@
 package hosts
 
-import "testing"
+import (
+	"testing"
+
+	"incusd/test/internal/servers"
+)
 
 func TestRelayIsRefusedBesideARuleOnTheClient(t *testing.T) {
 	h := withContainers(t)
@@ -20,4 +24,31 @@ func TestRelayIsRefusedBesideARuleOnTheClient(t *testing.T) {
 	h.sh("! incus config device set web eth0 security.acls=deny", "bypasses")
 	h.sh("! incus network set br0 security.acls=deny", "bypasses")
 	client.sh(reach("192.0.2.101"), "^web ")
+}
+
+//test:long
+func TestRestoreKeepsARelayThatACopyCannotHave(t *testing.T) {
+	servers.Need(t, "restic")
+	h := withContainers(t)
+	h.sh(`incus network acl create deny; incus network acl rule add deny ingress action=allow
+		incus backup repo add offsite `+h.state+`/repository --kit `+h.state+`/kit.txt`, "")
+	h.awaitFirstBackups()
+	h.sh(`incus launch tiny web -n br0 -d eth0,security.acls=deny
+		incus config device add web http proxy listen=tcp:0.0.0.0:80 connect=tcp:0.0.0.0:80
+		incus backup create web; incus delete --force web
+		incus network acl rule add deny ingress action=reject source=192.0.2.1`, "")
+	h.sh("incus backup restore --yes web 2>&1", `Warning: .*bypasses the rule of network ACL "deny"`)
+	h.sh("incus cluster doctor 2>&1 || true", "acl_bypassed")
+	h.sh("incus snapshot create web relay; incus snapshot restore web relay; incus backup restore --yes web; incus restart --force web", "")
+	h.sh("! incus copy web twin", "-d http,KEY=VALUE")
+	h.sh("incus copy web twin -d http,listen=tcp:127.0.0.1:81", "")
+
+	t.Log("a restore that would bring the relay back is refused while the container still runs")
+	h.sh("incus config device set web http nat=true", "")
+	process := h.initOf("web")
+	h.sh("! incus snapshot restore web relay", "(?s)bypasses.*--diskonly")
+	if h.initOf("web") != process {
+		t.Error("the refused restore has restarted the container")
+	}
+	h.sh("incus snapshot restore web relay --diskonly", "")
 }

@@ -93,6 +93,8 @@ const (
 	FirewallBlocks        Code = "firewall_blocks"
 	ACLUnenforced         Code = "acl_unenforced"
 	ACLBypassed           Code = "acl_bypassed"
+	ACLNamesMembers       Code = "acl_names_members"
+	HostNamesServed       Code = "host_names_served"
 	RulesetFlush          Code = "ruleset_flush"
 	NotListening          Code = "not_listening"
 	PoolCleanup           Code = "pool_cleanup"
@@ -116,7 +118,7 @@ func Codes() []Code {
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
 		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
-		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed,
+		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed, ACLNamesMembers, HostNamesServed,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
 	}
 }

@@ -931,6 +931,16 @@ var cases = []struct {
 	{
 		"a relay that bypasses an ACL", 3,
 		func(e *Evidence) { e.ACLBypasses = []ACLBypass{{Cause: "hides its clients", Next: "set nat=true"}} },
+	{
+		"a rule for the members' overlay addresses", 3,
+		func(e *Evidence) { e.MemberRules = []MemberRule{{ACL: "web", Source: "10.9.0.0/24", Network: "net0"}} },
+		[]string{"notice acl_names_members"}, []string{"`incus network acl edit web`"},
+	},
+	{
+		"a network that serves the hosts' names to tenants", 3,
+		func(e *Evidence) { e.HostNamesServed = []string{"br0"} },
+		[]string{"notice host_names_served"}, []string{"`incus network unset br0 dns.include_hosts`"},
+	},
 		[]string{"warning acl_bypassed"}, []string{"hides its clients", "nat=true"},
 	},
 	{

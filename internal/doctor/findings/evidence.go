@@ -32,6 +32,10 @@ type Evidence struct {
 	KeyExposedTo []string
 	// ACLBypasses has the proxy devices that hide their clients from ACLs.
 	ACLBypasses []ACLBypass
+	// MemberRules has the rules of ACLs that may name the members in place of the clients.
+	MemberRules []MemberRule
+	// HostNamesServed names the bridges that serve the host's /etc/hosts to tenants.
+	HostNamesServed []string
 	// WithoutData has the instances and volumes whose data are missing.
 	WithoutData []api.RecordWithoutData
 	// SharedVolumes has the custom volumes that several instances may write to.

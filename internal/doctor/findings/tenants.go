@@ -42,6 +42,15 @@ func (d *diagnosis) tenants() {
 	d.openProjects()
 	d.foreignNetworks()
 	d.connectedTenants()
+	d.hostNames()
+}
+
+// hostNames reports notices, because an administrator may have chosen the key. The upgrade to store format 6 sets it too.
+func (d *diagnosis) hostNames() {
+	for _, name := range d.HostNamesServed {
+		d.add(api.SeverityNotice, HostNamesServed, nil, fmt.Sprintf("The network %s serves the hosts' /etc/hosts to tenants", name),
+			fmt.Sprintf("unless its containers need those names, run `incus network unset %s dns.include_hosts`", name))
+	}
 }
 
 // openProjects reports notices, because an administrator may have chosen these keys. The upgrade to store format 6 sets them too.

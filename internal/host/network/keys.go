@@ -32,7 +32,7 @@ var workingBridgeKeys = keys.Table{
 		"Whether the bridge sends multicast only to the ports that have joined the group"),
 
 	keys.New("dns.domain", domain, "incus", "Domain of the containers' DNS records"),
-	keys.New("dns.include_hosts", keys.Bool, "(true, unless tenants can use the network)",
+	keys.New("dns.include_hosts", keys.Bool, "(true, unless tenants use the network)",
 		"Whether DNS also serves the records in the host's `/etc/hosts`"),
 	keys.New("dns.mode", keys.OneOf("none", "managed", "dynamic"), "managed",
 		"Source of DNS records: instance names, host names sent by DHCP clients, or none"),

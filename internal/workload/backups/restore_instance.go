@@ -157,6 +157,9 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 			return plan, err
 		}
 		plan.Attached = r.keptNetworks(view.View)
+		if isLost || !r.caller.Restricted {
+			keepRelays(view.View, plan)
+		}
 		var lost []string
 		plan.Addresses, lost = view.PlanAddresses(plan.Row, r.index.Addresses)
 		plan.Warnings, plan.Start = append(plan.Warnings, lost...), ran && !r.lacksDisk
@@ -195,6 +198,16 @@ func (r *instanceRestore) keptNetworks(view *state.View) []string {
 		return networks
 	}
 	return collect.Filter(networks, func(name string) bool { return len(view.ForeignAttachments(project)[name]) > 0 })
+}
+
+// keepRelays lets a restored instance have the proxy devices that a new one could not, and warns of each.
+func keepRelays(view *state.View, plan *instances.Import) {
+	for _, b := range view.RelayBypasses(plan.Row) {
+		if view.Has(state.FeatureRelayCheck) && !slices.Contains(plan.Relays, b.Device) {
+			cause, next := b.Describe(plan.Row)
+			plan.Relays, plan.Warnings = append(plan.Relays, b.Device), append(plan.Warnings, cause+"; "+next)
+		}
+	}
 }
 
 // refill plans the filling of a record without data.

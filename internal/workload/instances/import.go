@@ -36,6 +36,8 @@ type Import struct {
 	Addresses map[string][]string
 	// Attached may be set to the networks of other projects on which the instance stays; see state.InstanceCreate.
 	Attached []string
+	// Relays may be set to the proxy devices that keep bypassing an ACL; see state.InstanceCreate.
+	Relays []string
 
 	// sharedDisks names the disks that may mount the volumes of other instances.
 	sharedDisks []string
@@ -198,7 +200,7 @@ func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot) 
 // Import records a drafted instance with its snapshots, and lets fill write their volumes. If that fails or is interrupted,
 // nothing is left.
 func (s *Service) Import(ctx context.Context, plan *Import, by *api.EventRequestor, fill func() error) error {
-	body := state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses, Attached: plan.Attached}
+	body := state.InstanceCreate{Instance: *plan.Row, Addresses: plan.Addresses, Attached: plan.Attached, Relays: plan.Relays}
 	return s.create(ctx, body, plan.Start, by, func(i *state.Instance) error {
 		// Of two imports that have found the same volume unused, the later one sees the other's row now.
 		if err := checkImportedVolumes(s.cfg.Store.Local().View, i, plan.sharedDisks); err != nil {

@@ -1,6 +1,13 @@
 package project
 
-import "incusd/api"
+import (
+	"strings"
+
+	"incusd/api"
+)
+
+// internetSubject needs the store format 6.
+const internetSubject = "@internet"
 
 // teamACL returns the ACL of a team's network. It allows the internet instead of rejecting the other addresses, because a reject
 // rule would override the exceptions that an administrator adds, and would cover the network's own subnet.
@@ -13,7 +20,16 @@ func teamACL(project string) api.NetworkACLPut {
 		Ingress:     []api.NetworkACLRule{allow("", "Neighbors, hosts and published ports")},
 		Egress: []api.NetworkACLRule{
 			allow("@internal", "Neighbors"),
-			allow("@internet", api.TeamInternetRule),
+			allow(internetSubject, api.TeamInternetRule),
 		},
 	}
+}
+
+// explainTeamACL rewords the refusal of internetSubject, which a leader of an earlier release takes for a mistake in the rule.
+func explainTeamACL(err error) error {
+	if !strings.Contains(err.Error(), internetSubject) {
+		return err
+	}
+	return api.Errorf(api.UpgradeUnfinished, "A new team needs the store format 6, with which its ACL follows the members' LANs").
+		WithHint("upgrade all members; if a rollout holds the format, release it with: incus cluster rollout finish")
 }
