@@ -237,7 +237,7 @@ func (s *Server) configure(c *call, set map[string]string, replace bool) (reply,
 	}
 	ctx := c.Context()
 	// The trial of the mesh waits longer than callTimeout before it reports a missing path.
-	if enables, _ := api.ParseBool(set[state.MeshEnabled]); enables && !s.cfg.Store.Local().HasMesh() {
+	if _, names := set[state.MeshEnabled]; (names || replace) && !s.cfg.Store.Local().HasMesh() {
 		var cancel context.CancelFunc
 		ctx, cancel = c.extended(provisioningTimeout)
 		defer cancel()

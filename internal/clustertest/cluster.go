@@ -78,6 +78,8 @@ type Server struct {
 	Guard *Guard
 	// Hooks are those of its host.
 	Hooks Hooks
+	// WireGuard is its interface of the mesh.
+	WireGuard WireGuard
 	// HostProblems, if set, is the result of the checks of its host.
 	HostProblems atomic.Pointer[[]api.HostProblem]
 	// BeforeSend, if set, may inspect or change each round that the server sends from its real pools.

@@ -6,16 +6,13 @@ import (
 	"io"
 	"maps"
 	"net/netip"
-	"time"
 
 	"incusd/api"
-	"incusd/internal/cluster/mesh"
 	"incusd/internal/daemon"
 	"incusd/internal/durable/reserve"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
-	"incusd/internal/host/wireguard"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/instancestest"
 )
@@ -29,7 +26,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		NICs:         s.Containers,
 		ACLs:         &s.Hardware.ACLs,
 		Forwards:     &s.Hardware.Forwards,
-		Mesh:         noWireGuard{},
+		Mesh:         &s.WireGuard,
 		Addresses:    func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix("2001:db8::1/64")}, nil },
 		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },
 		FindOverlaps: func([]network.Network, []network.Peer) ([]network.Overlap, error) { return nil, nil },
@@ -56,20 +53,6 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 	}
 	return host
 }
-
-// noWireGuard is the mesh interface of a host that cannot have one. The tests of the mesh run on real hosts.
-type noWireGuard struct{ mesh.Host }
-
-func (noWireGuard) Ensure(context.Context, wireguard.Config) (wireguard.Device, error) {
-	return wireguard.Device{}, api.Errorf(api.DriverUnavailable, "The kernel has no WireGuard")
-}
-
-func (noWireGuard) Ping(context.Context, netip.Addr, []netip.Addr, int) (map[netip.Addr]time.Duration, error) {
-	return nil, api.DriverUnavailable
-}
-
-func (noWireGuard) Remove(context.Context) error { return nil }
-func (noWireGuard) Unroute(netip.Prefix)         {}
 
 // faultyPools are real pools whose transfers pass through Server.BeforeSend.
 type faultyPools struct {

@@ -66,9 +66,10 @@ func (d *Daemon) buildCluster() {
 			set.MemberWarnings = func(ctx context.Context) []state.Problem { return doctor.MemberWarnings(ctx, store) }
 			env := d.env
 			env.Store = store // a term belongs to one database, even if that is replaced meanwhile
-			var rollouts sync.WaitGroup
-			defer rollouts.Wait()
-			rollouts.Go(func() { d.rollouts.Lead(ctx) })
+			var loops sync.WaitGroup
+			defer loops.Wait()
+			loops.Go(func() { d.rollouts.Lead(ctx) })
+			loops.Go(func() { d.mesh.Lead(ctx) })
 			membership.NewLeader(env, store, set).Run(ctx)
 		},
 		OnEvent:   d.eventApplied,
@@ -77,7 +78,7 @@ func (d *Daemon) buildCluster() {
 		Stopping:  d.stopping.Load,
 	})
 	d.clones = presence.CloneDetector{
-		Database: d.current.Store, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir,
+		Database: d.current.Store, Peers: d.peers, KeyPair: d.keys.Server, Process: d.process, Dir: d.cfg.Paths.Dir, Checked: d.mesh.Confirm,
 	}
 	d.announcer = presence.NewAnnouncer(presence.Config{
 		Env: d.env, Database: d.current.Store, Local: d.local, ConfigLock: d.settings, Listeners: d.listeners, Clones: d.clones,

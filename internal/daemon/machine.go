@@ -31,7 +31,9 @@ func (d *Daemon) openMachine() {
 	d.acls = acls.New(acls.Config{Env: d.env, Host: d.host.ACLs, Addresses: d.host.Addresses, Peer: d.peers.To})
 	locks := new(lock.Volumes)
 	needed := func(pool, volume string) string { return entities.VolumeKey(d.local.Config(), pool, volume) }
-	d.tunnels = &overlay.Planner{Host: d.host.Networks, Lookup: d.cfg.Lookup, ListensOnAll: d.listensOnAll, SyncMesh: d.syncMesh}
+	d.tunnels = &overlay.Planner{
+		Host: d.host.Networks, Lookup: d.cfg.Lookup, ListensOnAll: d.listensOnAll, SyncMesh: d.syncMesh, RequireMesh: d.requireMesh,
+	}
 	d.machine = entities.NewMachine(entities.MachineConfig{
 		Tunnels: d.tunnels,
 		Records: d.local, Storage: d.host.Pools, Network: d.host.Networks, Failpoint: d.cfg.Failpoint,

@@ -6,6 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/cluster/mesh"
+	"incusd/internal/state"
 )
 
 // buildMesh constructs the service for the WireGuard mesh.
@@ -25,3 +26,7 @@ func (d *Daemon) meshStatus() *api.MeshMember { return d.mesh.Status() }
 func (d *Daemon) isMeshEndpoint(address netip.Addr) bool { return d.mesh.IsEndpoint(address) }
 
 func (d *Daemon) syncMesh(ctx context.Context) { d.mesh.Sync(ctx) }
+
+func (d *Daemon) requireMesh(ctx context.Context, view *state.View) (undo func(), err error) {
+	return d.mesh.Require(ctx, view)
+}

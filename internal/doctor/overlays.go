@@ -10,8 +10,10 @@ import (
 func overlayOf(view *state.View, n *state.Entity) findings.Overlay {
 	ipv6 := n.Config["ipv6.address"]
 	out := findings.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n), Mesh: view.UsesMesh(n)}
-	out.Pinned = n.HasPinnedTunnels()
 	if o, ok := view.Overlay(n.ID); ok && len(o.Tunnels) > 1 {
+		if out.Exposed = !out.Mesh && !view.AllowsClearText(); out.Exposed {
+			out.Obstacles = view.MeshObstacles(n)
+		}
 		for _, m := range view.Members() {
 			if egress.IsPublic(o.Tunnels[m.ID].Addr()) {
 				out.Public = append(out.Public, m.Name)

@@ -76,7 +76,7 @@ func (s *Admissions) Preflight(ctx context.Context, caller, source string, req J
 			report.Addresses = append(report.Addresses, m.Address)
 		}
 	}
-	if view.HasMesh() && a.token != nil {
+	if view.HasMesh() {
 		report.Mesh = meshFor(view, a)
 	}
 	if report.Replacement {
@@ -234,10 +234,10 @@ func (a *applicant) checkAddress(view *raftstore.View) {
 	}
 }
 
-// checkMesh makes the dial-back use the mesh, if the cluster has one. The server's cluster address may be behind NAT.
+// checkMesh makes the dial-back use the mesh, if the server has connected to it. The server's cluster address may be behind NAT.
 func (a *applicant) checkMesh(view *raftstore.View) {
 	switch {
-	case !view.HasMesh():
+	case !view.HasMesh(), !a.req.OnMesh && view.Has(state.FeatureDefaultMesh):
 	case a.token == nil || a.req.Address != "" && !a.req.OnMesh:
 		a.add(state.ErrNotOnMesh())
 		a.dialBack = false
@@ -249,7 +249,10 @@ func (a *applicant) checkMesh(view *raftstore.View) {
 
 // meshFor returns the members that will be the peers of a joining server.
 func meshFor(view *raftstore.View, a *applicant) *api.Mesh {
-	mesh := &api.Mesh{Prefix: view.MeshPrefix().String(), Port: view.InheritedMeshPort(a.token)}
+	mesh := &api.Mesh{Prefix: view.MeshPrefix().String()}
+	if a.token != nil {
+		mesh.Port = view.InheritedMeshPort(a.token)
+	}
 	for _, m := range view.MeshMembers() {
 		if m.ID != a.replaces() {
 			mesh.Peers = append(mesh.Peers, m.MeshPeer())

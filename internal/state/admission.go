@@ -34,7 +34,7 @@ type MemberAdmit struct {
 	Address        string `json:"address"`
 	Architecture   string `json:"architecture"`
 	CommandVersion int    `json:"command_version"`
-	// MeshKey is the server's own public key, in a cluster with a mesh.
+	// MeshKey is the server's own public key, if it has connected to the cluster's mesh.
 	MeshKey string `json:"mesh_key,omitempty"`
 }
 
@@ -107,7 +107,7 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 			b.CommandVersion, needed)
 	}
 	switch {
-	case !tx.view().HasMesh():
+	case !tx.view().HasMesh(), b.MeshKey == "" && tx.has(FeatureDefaultMesh):
 		return nil
 	case b.MeshKey == "":
 		return ErrNotOnMesh()
@@ -157,6 +157,7 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 	tx.succeedAwaited(m, b)
 	m.State, m.JoinedAt, m.JoinDeadline = MemberActive, tx.now, time.Time{}
 	m.Offline, m.Since, m.Reason = false, tx.now, ""
+	m.MeshPending = tx.has(FeatureDefaultMesh) && tx.view().HasMesh() && m.MeshInvited == ""
 	memberTable.put(tx, m)
 	if !m.Witness {
 		if err := tx.joinEntities(m.ID, b.Entities); err != nil {

@@ -100,6 +100,9 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 			WithHint("unset or shorten keys that take much: incus config show")
 	}
 	if tx.view().HasMesh() != hadMesh {
+		if err := tx.checkMeshKept(); err != nil {
+			return nil, err
+		}
 		if err := tx.switchMesh(); err != nil {
 			return nil, err
 		}

@@ -82,6 +82,7 @@ func (a *allocator) allocateNICs(ids []string) error {
 	}
 	for _, n := range nics {
 		a.checkForwarded(n)
+		a.checkLinked(n)
 	}
 	if len(a.conflicts) > 0 {
 		return joinConflicts(a.conflicts)

@@ -115,6 +115,7 @@ const (
 	FeatureConfirmedExpiry   Feature = 6 // after a restore or a recovery, a snapshot does not expire before its member confirms the date
 	FeatureCopiedVolumes     Feature = 6 // a copy of an instance gets its own custom volumes, which an older member would share
 	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
+	FeatureDefaultMesh       Feature = 6 // overlays use the mesh by default, and a server can join it without an invitation
 	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
 	FeatureInvitationExpiry  Feature = 6 // a certificate add token without an expiry gets one
 	FeatureInternetSubject   Feature = 6 // the subject @internet of ACLs, and HostAddresses.Subnets

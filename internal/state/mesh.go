@@ -24,11 +24,20 @@ const (
 
 	// MaxMeshMTU is the MTU of the mesh over an underlay of 1,500 bytes or more. No path between sites carries more.
 	MaxMeshMTU = 1420
+	// minMeshMTU leaves an overlay the minimum of IPv6; a narrower underlay fragments.
+	minMeshMTU = minOverlayMTU + vxlanOverhead6
+	// WireGuardOverhead is that of an underlay with IPv6.
+	WireGuardOverhead = 80
 
 	// maxMeshContacts and maxMeshContactBytes limit the members in a join token, which must stay short.
 	maxMeshContacts     = 3
 	maxMeshContactBytes = 400
 )
+
+// MeshMTU returns the MTU of the mesh over an interface with that MTU, which is 0 if it is unknown.
+func MeshMTU(underlay int) int {
+	return min(max(cmp.Or(underlay, defaultUnderlayMTU)-WireGuardOverhead, minMeshMTU), MaxMeshMTU)
+}
 
 // MeshKeys are a member's public WireGuard keys, in base64.
 type MeshKeys struct {
@@ -164,9 +173,11 @@ func contactRank(m *Member) (rank int) {
 	return rank
 }
 
-// UsesMesh reports whether the tunnels of an overlay run over the mesh. They do unless every member has an overlay.address, so
-// that no single member's key can send the others' traffic in clear text.
-func (v *View) UsesMesh(e *Entity) bool { return v.HasMesh() && !e.HasPinnedTunnels() }
+// UsesMesh reports whether the tunnels of an overlay run over the mesh. One in clear text stays there while every member has an
+// overlay.address. From FeatureDefaultMesh on, those keys cannot take an overlay off the mesh.
+func (v *View) UsesMesh(e *Entity) bool {
+	return v.HasMesh() && (!e.HasPinnedTunnels() || v.Has(FeatureDefaultMesh) && !v.hasClearTunnels(e))
+}
 
 // HasPinnedTunnels reports whether every member has an overlay.address for a network.
 func (e *Entity) HasPinnedTunnels() bool {
@@ -206,12 +217,17 @@ func (tx *transaction) switchMesh() error {
 	if err := tx.checkMeshUncaptured(); err != nil {
 		return err
 	}
-	for _, o := range view.Overlays() {
+	tx.followMesh()
+	return nil
+}
+
+// followMesh makes the overlays and the join tokens follow a change of cluster.mesh.
+func (tx *transaction) followMesh() {
+	for _, o := range tx.view().Overlays() {
 		tx.changed = append(tx.changed, o.NetworkID)
 	}
 	tx.refreshMeshContacts()
 	tx.topics |= topicMembers
-	return nil
 }
 
 // refreshMeshContacts makes the live join tokens name the current keys when they are listed.
@@ -227,12 +243,15 @@ func (tx *transaction) refreshMeshContacts() {
 }
 
 // admitToMesh gives a joining member the identity of its token. next is the server's own key, which replaces that after the join.
+// A server without one joins at its cluster address, and publishes a key as a member.
 func (tx *readTx) admitToMesh(m *Member, t *Token, next string) {
 	if !tx.view().HasMesh() {
 		return
 	}
-	invited := InvitedIdentity(tx.view().MeshPrefix(), t.Secret)
-	m.MeshKeys, m.MeshInvited = MeshKeys{Key: invited.PublicKey, Next: next}, invited.Address.String()
+	if next != "" {
+		invited := InvitedIdentity(tx.view().MeshPrefix(), t.Secret)
+		m.MeshKeys, m.MeshInvited = MeshKeys{Key: invited.PublicKey, Next: next}, invited.Address.String()
+	}
 	if t.MeshEndpoint != "" {
 		collect.Put(&m.Config, MeshEndpoint, t.MeshEndpoint)
 	}
@@ -241,7 +260,7 @@ func (tx *readTx) admitToMesh(m *Member, t *Token, next string) {
 	}
 }
 
-// ErrNotOnMesh refuses a server that joins without having connected to the mesh.
+// ErrNotOnMesh refuses a server that joins without having connected to the mesh, before FeatureDefaultMesh.
 func ErrNotOnMesh() error {
 	return api.Errorf(api.JoinRefused, "The cluster has a mesh, which a server can only enter with a join token").
 		WithHint("issue one with incus cluster add NAME, and give it to incus admin init of release 0.5.0 or later")
@@ -283,6 +302,12 @@ var meshCommands = []command{declare(KindMeshReport, FeatureMesh, applyMeshRepor
 // are gone.
 type MeshReport struct {
 	Keys map[string]MeshKeys `json:"keys"`
+	// Reached has, for pending members in Keys, the IDs of the members that have answered them in the mesh.
+	Reached map[string][]string `json:"reached,omitempty"`
+}
+
+func (b *MeshReport) requires() Feature {
+	return max(FeatureMesh, requiredIf(len(b.Reached) > 0, FeatureDefaultMesh))
 }
 
 func applyMeshReport(tx *transaction, b *MeshReport) (any, error) {
@@ -297,6 +322,9 @@ func applyMeshReport(tx *transaction, b *MeshReport) (any, error) {
 		}
 		m = m.Clone()
 		m.MeshKeys = keys
+		if reached, isReported := b.Reached[id]; isReported && tx.view().IsLinked(id, reached) {
+			m.MeshPending = false
+		}
 		memberTable.put(tx, m)
 	}
 	tx.refreshMeshContacts()

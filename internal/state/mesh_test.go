@@ -57,20 +57,50 @@ func TestTunnelsMoveToTheMeshWithoutAReportAndStayThere(t *testing.T) {
 	}
 }
 
-func TestOverlayLeavesTheMeshOnlyIfAllMembersHaveAnAddress(t *testing.T) {
+func TestTunnelAddressesCannotTakeAnOverlayOffTheMesh(t *testing.T) {
 	w := withOverlay(t)
-	w.enableMesh()
 	e, _ := w.s.View().Entity("br0")
-	e = e.Clone()
+	pinned := e.Clone()
 	for n, id := range e.memberIDs() {
-		if !w.s.View().UsesMesh(e) {
-			t.Errorf("the overlay has left the mesh with %d addresses", n)
+		pinned.Members[id] = EntityMember{Config: map[string]string{"overlay.address": fmt.Sprint("10.9.0.", n+1)}}
+	}
+	if obstacles := w.s.View().MeshObstacles(pinned); len(obstacles) != 3 {
+		t.Errorf("the obstacles are %v", obstacles)
+	}
+	w.enableMesh()
+	if !w.s.View().UsesMesh(pinned) {
+		t.Error("the addresses have taken the overlay off the mesh")
+	}
+}
+
+func TestOverlayThatNobodyHasTriedEnablesTheMesh(t *testing.T) {
+	w := newCluster(t)
+	w.joinOverlay("2")
+	w.createBridge("bridge.mode=overlay", "ipv4.address=10.0.0.1/24")
+	if view := w.s.View(); !view.HasMesh() || len(view.ClearOverlays()) > 0 {
+		t.Fatal("the overlay is in clear text")
+	}
+	w.refused(api.InUse, KindConfigSet, ConfigSet{Replace: true})
+	w.joinOverlay("3")
+	requirePending := func(want string, member string, reached ...string) {
+		t.Helper()
+		keys := map[string]MeshKeys{member: {Key: w.meshKey(member)}}
+		w.must(KindMeshReport, MeshReport{Keys: keys, Reached: map[string][]string{member: reached}})
+		var pending []string
+		for _, m := range w.s.View().Members() {
+			if m.MeshPending {
+				pending = append(pending, m.ID)
+			}
 		}
-		e.Members[id] = EntityMember{Config: map[string]string{"overlay.address": fmt.Sprint("10.9.0.", n+1)}}
+		if got := strings.Join(pending, " "); got != want {
+			t.Errorf("after the report of %s, %q are pending, want %q", member, got, want)
+		}
 	}
-	if w.s.View().UsesMesh(e) {
-		t.Error("the overlay ignores the addresses of all members")
-	}
+	requirePending("id1 id2 id3", "id1")
+	requirePending("id2 id3", "id1", "id2")
+	requirePending("id3", "id2", "id1")
+	requirePending("id3", "id3", "id1") // it has not seen that id2 is due by now
+	requirePending("", "id3", "id1", "id2")
 }
 
 func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
@@ -81,8 +111,6 @@ func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
 	w.must(KindTokenIssue, issue)
 	w.claim("t", "node4", "fp4")
 	admit := admitBody("id4", "node4", "fp4")
-	w.refused(api.JoinRefused, KindMemberAdmit, admit)
-	w.claim("t", "node4", "fp4")
 	admit.MeshKey = w.meshKey("own")
 	w.must(KindMemberAdmit, admit)
 	w.must(KindMemberActivate, MemberActivate{ID: "id4"})
@@ -93,7 +121,7 @@ func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
 		Name: "node4", Number: m.Number, Address: m.Address, Endpoint: "203.0.113.7",
 		Key: invited.PublicKey, NextKey: admit.MeshKey, Invited: invited.Address.String(),
 	}
-	if got := m.MeshPeer(); got != want {
+	if got := m.MeshPeer(); got != want || m.MeshPending {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	own := MeshAddress(prefix, m.Number)

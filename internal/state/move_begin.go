@@ -150,6 +150,11 @@ func (tx *readTx) draftMove(b *MoveBegin) (*Move, error) {
 	if err != nil {
 		return nil, err
 	}
+	if p.Instance != nil && m.Target != m.Source {
+		if err := tx.view().CheckLinked(m.Target, m.Change.Project, expanded(tx.Txn, m.Change.Apply(p.Instance)).Devices); err != nil {
+			return nil, err
+		}
+	}
 	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
 	toHolder := isReplicated && (r.Holder == m.Target || tx.has(FeatureRoundsDuringMoves) && r.NextHolder == m.Target)
 	if toHolder {

@@ -19,6 +19,8 @@ const (
 	// minOverlayMTU is the minimum of IPv6, and maxOverlayMTU the maximum of bridge.mtu.
 	minOverlayMTU = 1280
 	maxOverlayMTU = 16384
+	// The overheads are those of the IP, UDP, VXLAN and Ethernet headers.
+	vxlanOverhead4, vxlanOverhead6 = 50, 70
 )
 
 // An Overlay is the cluster-wide state of a bridge with bridge.mode=overlay. It also exists while a conversion to a
@@ -30,6 +32,8 @@ type Overlay struct {
 	// Tunnels has an entry for every member with a part of the network, by ID. It is zero until the member reports.
 	Tunnels map[string]Tunnel `json:"tunnels"`
 }
+
+func (o *Overlay) memberIDs() []string { return slices.Sorted(maps.Keys(o.Tunnels)) }
 
 // A Tunnel is a member's end of an overlay.
 type Tunnel struct {
@@ -89,8 +93,8 @@ func (v *View) OverlayMTU(e *Entity) int {
 func (v *View) OverlayPayload(e *Entity) int {
 	var payloads []int
 	if o, ok := v.Overlay(e.ID); ok {
-		addresses := collect.Map(slices.Sorted(maps.Keys(o.Tunnels)), func(id string) netip.Addr { return o.Tunnels[id].Addr() })
-		for _, id := range slices.Sorted(maps.Keys(o.Tunnels)) {
+		addresses := collect.Map(o.memberIDs(), func(id string) netip.Addr { return o.Tunnels[id].Addr() })
+		for _, id := range o.memberIDs() {
 			if t := o.Tunnels[id]; t.Addr().IsValid() && !t.Addr().IsLoopback() && !Outnumbered(t.Addr(), addresses) {
 				payloads = append(payloads, t.payload())
 			}
@@ -126,9 +130,9 @@ func (t Tunnel) Addr() netip.Addr {
 
 // payload returns the largest IP packet that the tunnel carries without fragmentation.
 func (t Tunnel) payload() int {
-	overhead := 50 // IPv4, UDP, VXLAN and Ethernet headers
+	overhead := vxlanOverhead4
 	if t.Addr().Is6() {
-		overhead = 70
+		overhead = vxlanOverhead6
 	}
 	return cmp.Or(t.MTU, defaultUnderlayMTU) - overhead
 }
@@ -191,6 +195,7 @@ func (tx *transaction) followOverlays() error {
 	if !tx.has(FeatureOverlays) {
 		return nil
 	}
+	tx.enableMeshForFirstOverlay()
 	var overlays []*Entity
 	readdress := map[string]bool{}
 	for _, id := range distinct(tx.changed) {

@@ -18,6 +18,12 @@ func withBridge(t testing.TB, settings ...string) *world {
 	for _, n := range []string{"2", "3"} {
 		w.joinOverlay(n)
 	}
+	w.must(KindConfigSet, ConfigSet{Set: map[string]string{MeshEnabled: "false"}})
+	w.createBridge(settings...)
+	return w
+}
+
+func (w *world) createBridge(settings ...string) {
 	for _, e := range []EntityCreate{
 		{ID: "p1", Kind: EntityPool, Name: "local", Type: "dir"},
 		{ID: "br0", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge", Config: withSettings(nil, settings)},
@@ -28,7 +34,6 @@ func withBridge(t testing.TB, settings ...string) *world {
 		w.must(KindEntityCreate, e)
 	}
 	w.reportBridge(EntityCreated)
-	return w
 }
 
 func withOverlay(t testing.TB, settings ...string) *world {

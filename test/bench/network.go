@@ -106,6 +106,7 @@ func (s *system) formOverlay(ctx context.Context, l *lan, dir string, size int) 
 		} else if _, err = m.bootstrap(ctx); err == nil {
 			err = errors.Join(writeImageWith(image, 0, dhcpClient), m.runAll(ctx, [][]string{
 				{"storage", "create", "dir", "dir"},
+				{"config", "set", "cluster.mesh=false"}, // the group mesh measures the encryption
 				{"network", "create", "overlay", "bridge.mode=overlay", "ipv4.address=10.202.0.1/16", "ipv4.nat=true", "ipv6.address=none"},
 				{"profile", "device", "add", "default", "root", "disk", "path=/", "pool=dir"},
 				{"profile", "device", "add", "default", "eth0", "nic", "network=overlay"},

@@ -9,7 +9,11 @@ import (
 	"incusd/test/internal/servers"
 )
 
-const createOverlay = "incus network create net0 bridge.mode=overlay ipv4.address=10.9.0.1/24 ipv6.address=fd42::1/64"
+const (
+	createOverlay = "incus network create net0 bridge.mode=overlay ipv4.address=10.9.0.1/24 ipv6.address=fd42::1/64"
+	// createClearOverlay is for the tests of tunnel addresses, which an overlay on the mesh does not have.
+	createClearOverlay = clearText + "; " + createOverlay
+)
 
 func overlayLab(t *testing.T) *lab {
 	servers.Need(t, "busybox", "dnsmasq", "nft", "ip", "unshare")
@@ -49,7 +53,7 @@ func TestClusterAndOverlayFormByNamesThatResolveToLoopback(t *testing.T) {
 	}
 	first, second, third := l.host("first", "192.0.2.101"), l.host("second", "192.0.2.102"), l.host("third", "192.0.2.103")
 	first.sh(`echo "{config: {core.https_address: first}, cluster: {enabled: true, server_name: first}}" | incus admin init --preseed`, "^$")
-	first.sh(createOverlay, "")
+	first.sh(createClearOverlay, "")
 	second.sh("incus config set core.https_address=:8443; "+joinScript(first.token("second"), "second", ""), "")
 	first.awaitTunnels(2, 1450)
 
@@ -89,7 +93,7 @@ func TestClusterAndOverlayWorkBehindOneToOneNAT(t *testing.T) {
 			chain out { type nat hook postrouting priority 100; snat to ip saddr map { 10.1.0.2: 192.0.2.101, 10.2.0.2: 192.0.2.102 }; }
 		}'`, "")
 	one.sh(`ip route add default via 10.1.0.1; incus config set core.https_address=:8443 cluster.https_address=192.0.2.101
-		incus cluster enable server1; `+createOverlay+"; incus cluster doctor", "NOTICE. address_wrong")
+		incus cluster enable server1; `+createClearOverlay+"; incus cluster doctor", "NOTICE. address_wrong")
 	two.sh("ip route add default via 10.2.0.1", "")
 	token := one.token("server2")
 	two.joinFails(token, "192.0.2.102", "one-to-one NAT.*core.https_address=:8443")
@@ -102,7 +106,7 @@ func TestClusterAndOverlayWorkBehindOneToOneNAT(t *testing.T) {
 func TestMemberWithAnotherIPVersionIsLedToAnOverlayAddress(t *testing.T) {
 	l := overlayLab(t)
 	one, two := l.host("server1", "192.0.2.101"), l.host("server2", "192.0.2.102")
-	one.sh("ip address add 2001:db8::1/64 dev eth0 nodad; incus config set core.https_address=192.0.2.101; incus cluster enable server1; "+createOverlay, "")
+	one.sh("ip address add 2001:db8::1/64 dev eth0 nodad; incus config set core.https_address=192.0.2.101; incus cluster enable server1; "+createClearOverlay, "")
 	two.sh("ip address add 2001:db8::2/64 dev eth0 nodad", "")
 	token := one.token("server2")
 	two.joinFails(token, "2001:db8::2", `(?s)another IP version.*key: overlay.address, value: 192.0.2.102`)
@@ -122,7 +126,7 @@ func TestMemberWithAnotherIPVersionIsLedToAnOverlayAddress(t *testing.T) {
 func TestOverlayFitsAnUnderlayOf1280Bytes(t *testing.T) {
 	l := overlayLab(t)
 	one, two := l.host("server1", "192.0.2.101"), l.host("server2", "192.0.2.102")
-	one.sh("ip link set eth0 mtu 1280; incus config set core.https_address=192.0.2.101; incus cluster enable server1; "+createOverlay, "")
+	one.sh("ip link set eth0 mtu 1280; incus config set core.https_address=192.0.2.101; incus cluster enable server1; "+createClearOverlay, "")
 	two.sh("ip link set eth0 mtu 1280", "")
 	two.joinLab(one)
 	one.await("incus cluster doctor", "NOTICE. tunnel_mtu")

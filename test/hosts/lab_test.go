@@ -169,7 +169,8 @@ func (l *lab) attach(name, address string) *host {
 // that the test killed for good is ended, since its folder goes.
 func (h *host) end() {
 	running := h.daemon != nil
-	if running && len(h.processes()) > 0 { // dnsmasq outlives a daemon that is only stopped
+	dnsmasqFiles, _ := filepath.Glob(filepath.Join(h.state, "networks", "*", "dnsmasq.*")) // one may be restarting
+	if running && len(h.processes())+len(dnsmasqFiles) > 0 {                               // dnsmasq outlives a daemon that is only stopped
 		_, _, _ = h.exec("", filepath.Join(binaries.Dir, "incusd"), "shutdown")
 	}
 	h.stop()

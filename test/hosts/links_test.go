@@ -199,7 +199,7 @@ func TestDoctorFindsNoErrorOnSlowLinks(t *testing.T) {
 		t.Run(roundTrip.String(), func(t *testing.T) {
 			hosts, wires := wiredLab(t, 1500, 3, env...)
 			hosts[0].must(os.Chmod(hosts[0].dir, 0o711)) // dnsmasq drops its privileges
-			hosts[0].sh(createOverlay, "")
+			hosts[0].sh(createClearOverlay, "")
 			hosts[0].awaitTunnels(3, 1450)
 			for _, w := range wires {
 				w.delay.Store(int64(roundTrip / 4)) // a round trip passes two wires twice

@@ -38,7 +38,10 @@ func (i *internet) bootstrap(first *host, script string) *meshLab {
 	return l
 }
 
-const enableMesh = "incus config set cluster.mesh=true"
+const (
+	enableMesh = "incus config set cluster.mesh=true"
+	clearText  = "incus config set cluster.mesh=false"
+)
 
 // step logs the beginning of a part of a scenario.
 func (l *meshLab) step(name string) {

@@ -18,7 +18,7 @@ import (
 func TestMeshKeepsAnOverlayEncrypted(t *testing.T) {
 	i := newInternet(t)
 	one, two, three := i.server("one", "203.0.113.11"), i.server("two", "203.0.113.12"), i.server("three", "203.0.113.13")
-	l := i.bootstrap(one, "")
+	l := i.bootstrap(one, clearText)
 	l.join(two, "")
 	l.launch("a", one)
 	l.launch("b", two)
@@ -129,7 +129,7 @@ func TestMeshIsEnabledOnlyWithoutObstacles(t *testing.T) {
 	i := newInternet(t)
 	one, two, three := i.server("one", "203.0.113.11"), i.server("two", "203.0.113.12"), i.server("three", "203.0.113.13")
 	four := i.server("four", "203.0.113.14")
-	l := i.bootstrap(one, "")
+	l := i.bootstrap(one, clearText)
 	for _, h := range []*host{two, three, four} {
 		l.join(h, "")
 	}
@@ -154,9 +154,9 @@ func TestMeshIsEnabledOnlyWithoutObstacles(t *testing.T) {
 			t.Errorf("the refusal lacks %q", obstacle)
 		}
 	}
-	one.sh("incus config get cluster.mesh", "^$")
+	one.sh("incus config get cluster.mesh", "^false$")
 	requireNoMesh(l.members...)
-	one.sh("ip -6 route show type unreachable", "^$")
+	two.sh("ip -6 route show type unreachable", "^$")
 
 	l.step("enable")
 	two.incus("cluster", "set", "two", "cluster.mesh_port=51820")

@@ -29,7 +29,7 @@ func newNamedCluster(t *testing.T) *namedCluster {
 		h.sh("ip neighbor add 192.0.2.9 lladdr 02:00:00:00:00:09 dev eth0", "")
 		c.hosts = append(c.hosts, h)
 	}
-	c.hosts[0].sh("incus config set core.https_address=node1.lab; incus cluster enable node1; "+createOverlay, "")
+	c.hosts[0].sh("incus config set core.https_address=node1.lab; incus cluster enable node1; "+createClearOverlay, "")
 	for _, h := range c.hosts[1:] {
 		h.sh(joinScript(c.hosts[0].token(h.name), h.name+".lab", ""), "")
 	}

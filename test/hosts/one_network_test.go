@@ -44,6 +44,7 @@ func (l *lab) overlayCluster() *oneNetwork {
 	one := n.members[0]
 	one.sh("incus config set core.https_address=192.0.2.101; incus cluster enable server1", "")
 	one.incus("storage", "create", "local", "dir")
+	one.sh(clearText, "")
 	one.incus("network", "create", "br0", "bridge.mode=overlay", "ipv4.address=10.9.0.1/24", "ipv4.nat=true", "ipv6.address=fd42::1/64")
 	one.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
 	for _, h := range n.members[1:] {

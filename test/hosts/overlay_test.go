@@ -34,7 +34,7 @@ func twoMembers(t *testing.T) (one, two *host) {
 
 func TestBridgeBecomesAnOverlayUnderRunningContainers(t *testing.T) {
 	one, two := twoMembers(t)
-	one.sh(`incus network set br0 ipv4.dhcp.ranges=10.9.0.10-10.9.0.10
+	one.sh(clearText+`; incus network set br0 ipv4.dhcp.ranges=10.9.0.10-10.9.0.10
 		incus launch tiny a -n br0 --target server1; incus launch tiny b -n br0 --target server2`, "")
 	one.addressOf("a")
 	one.addressOf("b")

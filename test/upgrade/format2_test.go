@@ -9,6 +9,7 @@ import (
 
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/releases"
 	"incusd/test/internal/servers"
 )
 
@@ -20,7 +21,7 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 		t.Skip("the test has no network of its own")
 	}
 	t.Parallel()
-	members := servers.New(t, buildReleased(t, release020), 3)
+	members := servers.New(t, releases.Build(t, releases.V020), 3)
 	first, share := members[0], t.TempDir()
 	incus := func(line string) string { return first.Incus(strings.Fields(line)...) }
 	refused := func(line, want string) {

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/releases"
 	"incusd/test/internal/servers"
 )
 
@@ -37,7 +38,7 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 		t.Skip("the test has no network of its own")
 	}
 	t.Parallel()
-	members := servers.New(t, buildReleased(t, release030), 3)
+	members := servers.New(t, releases.Build(t, releases.V030), 3)
 	first, second, third := members[0], members[1], members[2]
 	incus := func(line string) string { return first.Incus(strings.Fields(line)...) }
 	expect := func(line, want string) {

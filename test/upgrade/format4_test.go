@@ -12,13 +12,14 @@ import (
 	"incusd/internal/config/application"
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/releases"
 	"incusd/test/internal/servers"
 )
 
 //test:long
 func TestFormat4IsUpgradedAndDowngraded(t *testing.T) {
 	t.Parallel()
-	released := buildReleased(t, release040)
+	released := releases.Build(t, releases.V040)
 	t.Run("a cluster with applications", func(t *testing.T) { upgradeApplications(t, released) })
 	t.Run("a server that then joins", func(t *testing.T) { joinWithData(t, released) })
 	t.Run("a server alone", func(t *testing.T) { downgradeAlone(t, released, refusalOf040) })

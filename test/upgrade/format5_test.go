@@ -11,13 +11,14 @@ import (
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
 	"incusd/test/internal/hookenv"
+	"incusd/test/internal/releases"
 	"incusd/test/internal/servers"
 )
 
 //test:long
 func TestFormat5IsUpgradedByARollout(t *testing.T) {
 	t.Parallel()
-	released := buildReleased(t, release050)
+	released := releases.Build(t, releases.V050)
 	t.Run("a cluster with a mesh", func(t *testing.T) { upgradeByRollout(t, released) })
 	t.Run("a server alone", func(t *testing.T) { downgradeAlone(t, released, refusalOf050) })
 }

@@ -12,12 +12,13 @@ import (
 
 	"incusd/internal/testenv/ownnet"
 	"incusd/test/internal/binaries"
+	"incusd/test/internal/releases"
 	"incusd/test/internal/servers"
 )
 
 func TestMain(m *testing.M) {
 	if !ownnet.Inside() {
-		if err := downloadModules(); err != nil {
+		if err := releases.DownloadModules(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -30,7 +31,7 @@ func TestMain(m *testing.M) {
 
 //test:long
 func TestReleasedDataStayWhole(t *testing.T) {
-	bin := buildReleased(t, release010)
+	bin := releases.Build(t, releases.V010)
 	t.Run("of a cluster", func(t *testing.T) { upgradeCluster(t, bin) })
 	t.Run("of a server alone", func(t *testing.T) { upgradeAlone(t, bin) })
 	t.Run("of a server that was changed often", func(t *testing.T) { upgradeGrown(t, bin) })

@@ -103,9 +103,15 @@ func newServer(t *testing.T, driver string) *guest {
 func newPair(t *testing.T, driver, setup string) (one, two *guest) {
 	t.Helper()
 	one, two = newServer(t, driver), newGuest(t, "server2")
-	one.sh(setup + "\nincus config set core.https_address=192.0.2.101:8443; incus cluster enable server1")
-	two.sh(joinScript("192.0.2.102", one.sh("incus cluster add -q server2")))
+	one.formCluster(setup, two)
 	return one, two
+}
+
+// formCluster runs setup on server1, and then forms a cluster with server2.
+func (g *guest) formCluster(setup string, two *guest) {
+	g.t.Helper()
+	g.sh(setup + "\nincus config set core.https_address=192.0.2.101:8443; incus cluster enable server1")
+	two.sh(joinScript("192.0.2.102", g.sh("incus cluster add -q server2")))
 }
 
 func joinScript(address, token string) string {

@@ -2,7 +2,15 @@
 
 package vm
 
-import "testing"
+import (
+	"fmt"
+	"os/exec"
+	"strconv"
+	"testing"
+
+	"incusd/test/internal/releases"
+	"incusd/test/internal/servers"
+)
 
 // underlayCounters counts the VXLAN packets that leave a guest outside the mesh, and the forged frames that reach a bridge.
 const underlayCounters = `nft -f - <<EOF
@@ -28,8 +36,17 @@ func (g *guest) awaitKernelMesh(links string) {
 	g.says("incus cluster mesh -f yaml | grep -o 'implementation: .*' | sort -u", "^implementation: kernel$")
 }
 
+// TestMeshEncryptsAnOverlay begins with an overlay of release 0.5.0, which the upgrade encrypts.
 func TestMeshEncryptsAnOverlay(t *testing.T) {
-	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
+	one, two := newGuest(t, "server1"), newGuest(t, "server2")
+	servers.Must(t, "", nil, "cp", releases.Build(t, releases.V050)+"/incusd", shared("incusd-0.5.0"))
+	for _, g := range []*guest{one, two} {
+		g.sh(`systemctl stop incus.socket incus; rm -rf /var/lib/incus/*; install /share/incusd-0.5.0 $(command -v incusd)
+			systemctl start incus.socket incus`)
+	}
+	one.sh("incus admin init --auto --storage-backend dir")
+	one.importTiny()
+	one.formCluster("incus network set incusbr0 bridge.mode=overlay", two)
 	one.sh("incus launch tiny a --target server1; incus launch tiny b --target server2; " + underlayCounters)
 	two.sh(underlayCounters)
 	address := one.await("incus list a -f csv -c 4", `^([\d.]+) `)
@@ -43,7 +60,17 @@ func TestMeshEncryptsAnOverlay(t *testing.T) {
 	two.sh(forgeVXLAN)
 	one.await(forged, "packets [1-9]")
 
-	one.sh("incus config set cluster.mesh=true")
+	// The connection lasts until the file finish exists.
+	inB := "nsenter -n -t " + two.await("incus info b", `PID: (\d+)`)
+	one.sh("incus file pull a/bin/busybox /var/tmp/busybox; systemd-run --collect --unit sink nsenter -n -t " +
+		one.await("incus info a", `PID: (\d+)`) + " /var/tmp/busybox nc -l -p 7000 -e dd of=/var/tmp/received bs=1k")
+	two.sh("rm -f /var/tmp/finish; systemd-run --collect --unit source " + inB + " bash -ec 'until exec 3>/dev/tcp/" + address +
+		"/7000; do sleep 1; done; until test -e /var/tmp/finish; do head -c 4000 /dev/zero >&3; sleep 1; done; echo finished >&3'")
+	one.await("wc -c </var/tmp/received", "^[1-9]")
+	two.sh("dpkg --install /share/incusd.deb")
+	two.await("incus cluster doctor || true", `ERROR. overlay_unencrypted`)
+	one.sh("dpkg --install /share/incusd.deb")
+	one.await("incus config get cluster.mesh", "^true$")
 	for _, g := range []*guest{one, two} {
 		g.await("bridge fdb | grep -o 'dst ..' | sort -u", "^dst fd$")
 		g.sh("nft reset counters")
@@ -56,6 +83,8 @@ func TestMeshEncryptsAnOverlay(t *testing.T) {
 		two.says(clearText, "packets 0 ")
 	}
 	check("UP")
+	two.sh("touch /var/tmp/finish")
+	one.await("tail -c 9 /var/tmp/received", "^finished$")
 	addCloudWitness(one, two)
 	check("UP UP UP")
 
@@ -117,7 +146,6 @@ func addCloudWitness(one, two *guest) {
 
 func TestMeshJoinsAWitnessBehindNAT(t *testing.T) {
 	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
-	one.sh("incus config set cluster.mesh=true")
 	addCloudWitness(one, two)
 	one.awaitKernelMesh("UP UP UP")
 
@@ -130,4 +158,54 @@ func TestMeshJoinsAWitnessBehindNAT(t *testing.T) {
 	two.sh(routeToCloud)
 	one.awaitKernelMesh("UP UP UP")
 	one.await("incus replica list -f csv -c ohf", "^server1,server2,PROTECTED$")
+}
+
+// handMadeLink connects the namespace plain to the other guest's, by VXLAN over WireGuard. Its arguments are the guests' numbers.
+const handMadeLink = `ip link add wg0 type wireguard; ip address add fd00::%[1]d/64 dev wg0 nodad; ip link set wg0 up mtu 1420
+	/share/wg set wg0 listen-port 51820 private-key wg.key peer %[3]s allowed-ips fd00::%[2]d endpoint 192.0.2.10%[2]d:51820
+	ip link add plainbr up type bridge; ip netns add plain
+	ip link add plainvx master plainbr up mtu 1350 type vxlan id 1 dstport 4790 udpcsum local fd00::%[1]d remote fd00::%[2]d
+	ip link add plain0 master plainbr up mtu 1350 type veth peer eth0 mtu 1350 netns plain
+	ip -n plain address add 10.203.0.%[1]d/24 dev eth0; ip -n plain link set eth0 up`
+
+// TestMeshCarriesBulkTraffic logs the throughput between containers, and that of a link without a daemon. The two take turns.
+func TestMeshCarriesBulkTraffic(t *testing.T) {
+	const mebibytes, rounds = 32, 5
+	wg, err := exec.LookPath("wg")
+	if err != nil {
+		t.Fatal(err)
+	}
+	one, two := newPair(t, "dir", "incus network set incusbr0 bridge.mode=overlay")
+	servers.Must(t, "", nil, "cp", wg, shared("wg"))
+	one.sh("incus launch tiny a --target server1; incus launch tiny b --target server2")
+	one.awaitKernelMesh("UP")
+	guests := []*guest{one, two}
+	var keys []string
+	for _, g := range guests {
+		keys = append(keys, g.sh("incus file pull a/bin/busybox /var/tmp/busybox; umask 077; /share/wg genkey >wg.key; /share/wg pubkey <wg.key"))
+	}
+	for n, g := range guests {
+		g.sh(fmt.Sprintf(handMadeLink, n+1, 2-n, keys[1-n]))
+		t.Cleanup(func() { g.try("ip netns delete plain; for link in wg0 plainvx plainbr; do ip link delete $link; done") })
+	}
+	enter := func(name string) string { return "nsenter -n -t " + one.await("incus info "+name, `PID: (\d+)`) }
+	paths := []struct{ name, server, client, address string }{
+		{"the mesh", enter("a"), enter("b"), one.await("incus list a -f csv -c 4", `^([\d.]+) `)},
+		{"the hand-configured link", "ip netns exec plain", "ip netns exec plain", "10.203.0.1"},
+	}
+	one.await("incus list b -f csv -c 4", `^[\d.]+ `)
+	one.sh(fmt.Sprintf("mkdir -p /run/www; head -c %dM /dev/zero >/run/www/file; echo ready >/run/www/ready", mebibytes))
+	for n, p := range paths {
+		one.sh(fmt.Sprintf("systemd-run --collect --unit www%d %s /var/tmp/busybox httpd -f -h /run/www", n, p.server))
+		t.Cleanup(func() { one.try(fmt.Sprint("systemctl stop www", n)) })
+		two.await("timeout 5 "+p.client+" /var/tmp/busybox wget -qO- http://"+p.address+"/ready", "^ready$")
+	}
+	for range rounds {
+		for _, p := range paths {
+			said := two.sh(fmt.Sprintf(`began=$(date +%%s%%N); test $(%s /var/tmp/busybox wget -qO- http://%s/file | wc -c) = %d
+				echo $(($(date +%%s%%N) - began))`, p.client, p.address, mebibytes<<20))
+			nanoseconds, _ := strconv.ParseFloat(said, 64)
+			t.Logf("%s: %.2f MiB/s", p.name, mebibytes*1e9/nanoseconds)
+		}
+	}
 }

@@ -312,5 +312,6 @@ func (a *attempt) commit(ctx context.Context) error {
 	}
 	a.cfg.Mesh.Refresh(ctx)
 	membership.Settle(ctx, a.database)
+	a.awaitLinks(ctx)
 	return a.cfg.Failpoint.At(PointAdopted)
 }

@@ -104,6 +104,7 @@ type Mesh interface {
 	Accept(ctx context.Context, secret string, mesh *api.Mesh, address string) error
 	Obstacles(ctx context.Context, mesh *api.Mesh) []api.Error
 	Invited() (key string, addresses []string)
+	AwaitLinks(ctx context.Context) error
 	Refresh(ctx context.Context)
 	Release(ctx context.Context)
 }
@@ -175,6 +176,8 @@ type attempt struct {
 	checkedBy string
 	// meshKey is this server's own public key once it has connected to the cluster's mesh.
 	meshKey string
+	// noMesh says why it has failed to.
+	noMesh error
 	// plan is the latest one for this server's data, and suggest is api.JoinDryRunPost.Suggest.
 	plan    api.JoinPlan
 	suggest bool

@@ -1,7 +1,6 @@
 package join
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -34,63 +33,6 @@ func (a *attempt) prepare(ctx context.Context) error {
 		return err
 	}
 	return a.cfg.Failpoint.At(PointPreflight)
-}
-
-// findOnAnyPath is find after the server has entered the mesh of its token. If the members have replaced the keys in the token, one
-// that answers at its cluster address names the new ones.
-func (a *attempt) findOnAnyPath(ctx context.Context) error {
-	var noPath error
-	if a.token != nil && a.token.Mesh != nil {
-		noPath = a.enterMesh(ctx, a.token.Mesh)
-	}
-	if noPath != nil && !errors.Is(noPath, api.AddressUnreach) {
-		return noPath
-	}
-	if err := a.find(ctx); err != nil {
-		return cmp.Or(noPath, err)
-	}
-	return nil
-}
-
-// enterMesh connects this server to the members of a mesh, with the identity of its token.
-func (a *attempt) enterMesh(ctx context.Context, mesh *api.Mesh) error {
-	if err := a.cfg.Mesh.Accept(ctx, a.token.Secret, mesh, a.req.ServerAddress); err != nil {
-		return err
-	}
-	a.meshKey, _ = a.cfg.Mesh.Invited()
-	return nil
-}
-
-// askCluster runs the preflight. The token names only some members of a mesh, and may name none or former keys, so this server
-// first connects to those of a report.
-func (a *attempt) askCluster(ctx context.Context) (report *api.JoinReport, err error) {
-	ask := func(req api.JoinRequest) error {
-		return a.call(ctx, stepTimeout, func(ctx context.Context, cluster Cluster) (err error) {
-			report, err = cluster.Preflight(ctx, req)
-			return err
-		})
-	}
-	req := a.joinRequest()
-	if req.OnMesh {
-		req.Address = "" // the member that answers may not be a peer yet, and could not dial back
-	}
-	if err := ask(req); err != nil {
-		return nil, err
-	}
-	switch {
-	case report.Mesh == nil && req.OnMesh:
-		return nil, api.Errorf(api.JoinRefused, "The cluster no longer has the mesh of the join token").WithHint("issue a new token")
-	case report.Mesh == nil || a.token == nil:
-		return report, nil
-	}
-	if err := a.enterMesh(ctx, report.Mesh); err != nil {
-		return nil, err
-	}
-	if obstacles := a.cfg.Mesh.Obstacles(ctx, report.Mesh); len(obstacles) > 0 {
-		return nil, joinProblems(obstacles)
-	}
-	err = ask(a.joinRequest())
-	return report, err
 }
 
 func (a *attempt) readToken() error {

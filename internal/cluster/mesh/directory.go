@@ -33,7 +33,7 @@ func directoryOf(view *state.View, id string, now time.Time) Directory {
 	if !view.HasMesh() {
 		return Directory{Incarnation: view.Cluster().Incarnation, Index: view.Index()}
 	}
-	members := append(view.MeshMembers(), view.Joining()...)
+	members := append(view.MeshMembers(), collect.Filter(view.Joining(), func(m *state.Member) bool { return m.MeshInvited != "" })...)
 	if self, ok := view.Member(id); ok && self.Fenced != 0 { // it needs its key again after its readmission
 		members = append(members, self)
 	}

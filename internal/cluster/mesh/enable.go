@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -34,6 +35,10 @@ type trial struct {
 type TrialStep struct {
 	// Keys has the public keys of all members, by ID. It is empty in the first step, which collects them.
 	Keys map[string]state.MeshKeys `json:"keys,omitempty"`
+	// NeedsKernel makes wireguard-go an obstacle, except on a witness.
+	NeedsKernel bool `json:"needs_kernel,omitempty"`
+	// MTU is the lowest of the members' interfaces, which the overlays follow; 0 in the first step.
+	MTU int `json:"mtu,omitempty"`
 	// End removes the interface again.
 	End bool `json:"end,omitempty"`
 }
@@ -41,6 +46,7 @@ type TrialStep struct {
 // A TrialResult is a member's answer to a TrialStep.
 type TrialResult struct {
 	Key       string      `json:"key"`
+	MTU       int         `json:"mtu,omitempty"`
 	Obstacles []api.Error `json:"obstacles,omitempty"`
 }
 
@@ -49,6 +55,7 @@ var TrialEndpoint = peer.Post[TrialStep, TrialResult]("/internal/cluster/mesh/tr
 
 // Prepare tests a change of the cluster's keys that enables or disables the mesh. It fails with all obstacles, and has then changed
 // nothing. After a success the members keep their new interfaces for trialTime, within which the caller commits the change.
+// If the change unsets cluster.mesh, Prepare replaces it by the default.
 func (s *Service) Prepare(ctx context.Context, changes map[string]string) error {
 	value, isChanged := changes[state.MeshEnabled]
 	if !isChanged {
@@ -58,13 +65,21 @@ func (s *Service) Prepare(ctx context.Context, changes map[string]string) error 
 	if err != nil {
 		return err
 	}
-	switch enables, _ := api.ParseBool(value); {
+	if value == "" {
+		changes[state.MeshEnabled] = defaultOf(ctx, view.View)
+	}
+	switch enables, _ := api.ParseBool(changes[state.MeshEnabled]); {
 	case enables == view.HasMesh():
 		return nil
 	case !view.Has(state.FeatureMesh):
-		return api.Errorf(api.UpgradeUnfinished, "The mesh needs release 0.5.0 or later on all members")
+		return errTooOld()
 	case enables:
-		return s.prepareMesh(ctx, view.View)
+		for _, e := range view.ClearOverlays() {
+			if e.HasPinnedTunnels() && view.Has(state.FeatureDefaultMesh) { // it would stay in clear text
+				return refusal("enabled", view.MeshObstacles(e))
+			}
+		}
+		return s.prepareMesh(ctx, view.View, false)
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -76,15 +91,19 @@ func (s *Service) Prepare(ctx context.Context, changes map[string]string) error 
 	return refusal("disabled", obstacles)
 }
 
-func (s *Service) prepareMesh(ctx context.Context, view *state.View) error {
-	keys, obstacles := s.tryEverywhere(ctx, view, TrialStep{})
-	if len(keys) > 1 { // the members that have an interface, so that one attempt shows all obstacles
-		_, between := s.tryEverywhere(ctx, view, TrialStep{Keys: keys})
+func errTooOld() error {
+	return api.Errorf(api.UpgradeUnfinished, "The mesh needs release 0.5.0 or later on all members").WithHint("finish the upgrade")
+}
+
+func (s *Service) prepareMesh(ctx context.Context, view *state.View, needsKernel bool) error {
+	next, obstacles := s.tryEverywhere(ctx, view, TrialStep{NeedsKernel: needsKernel})
+	if len(next.Keys) > 1 { // the members that have an interface, so that one attempt shows all obstacles
+		_, between := s.tryEverywhere(ctx, view, next)
 		obstacles = collect.Union(obstacles, between...)
 	}
 	err := refusal("enabled", obstacles)
 	if err == nil && view.Cluster().Enabled {
-		err = s.cfg.ProposeWithin(ctx, callTimeout, state.KindMeshReport, state.MeshReport{Keys: keys}, nil)
+		err = s.cfg.ProposeWithin(ctx, callTimeout, state.KindMeshReport, state.MeshReport{Keys: next.Keys}, nil)
 	}
 	if err != nil || !view.Cluster().Enabled {
 		s.tryEverywhere(context.WithoutCancel(ctx), view, TrialStep{End: true})
@@ -92,21 +111,22 @@ func (s *Service) prepareMesh(ctx context.Context, view *state.View) error {
 	return err
 }
 
-// tryEverywhere performs a step on all members. It returns the keys of those without an obstacle, and the obstacles.
-func (s *Service) tryEverywhere(ctx context.Context, view *state.View, step TrialStep) (keys map[string]state.MeshKeys, obstacles []api.Error) {
+// tryEverywhere performs a step on all members. It returns the next step, for those without an obstacle, and the obstacles.
+func (s *Service) tryEverywhere(ctx context.Context, view *state.View, step TrialStep) (next TrialStep, obstacles []api.Error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	members := collect.Filter(view.MeshMembers(), func(m *state.Member) bool { return step.Keys == nil || step.Keys[m.ID].Key != "" })
 	local := func() (TrialResult, error) { return s.Try(ctx, step) }
-	keys = map[string]state.MeshKeys{}
+	next = TrialStep{Keys: map[string]state.MeshKeys{}, MTU: state.MaxMeshMTU}
 	for _, result := range TrialEndpoint.CallEach(ctx, s.cfg.Peer, members, step, s.cfg.Store.ID(), local) {
 		found := withSilence(result.Member, result.Value.Obstacles, result.Err)
 		if len(found) == 0 {
-			keys[result.Member.ID] = state.MeshKeys{Key: result.Value.Key}
+			next.Keys[result.Member.ID] = state.MeshKeys{Key: result.Value.Key}
+			next.MTU = min(next.MTU, cmp.Or(result.Value.MTU, next.MTU))
 		}
 		obstacles = append(obstacles, found...)
 	}
-	return keys, obstacles
+	return next, obstacles
 }
 
 // withSilence returns the obstacles that a member has found, or the one that it has not answered.
@@ -144,19 +164,19 @@ func (s *Service) Try(ctx context.Context, step TrialStep) (TrialResult, error) 
 		}
 		return TrialResult{Obstacles: []api.Error{*problem}}, nil
 	}
-	silent, err := s.awaitPaths(ctx, l.peers, len(l.peers))
+	silent, err := s.awaitPaths(ctx, l.peers, len(l.peers), cmp.Or(step.MTU, state.MaxMeshMTU))
 	silent = collect.Filter(silent, func(p api.MeshPeer) bool { return p.Number > l.self.Number })
 	toSelf := "run: incus cluster set " + l.self.Name + " cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]"
 	obstacles := collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })
 	obstacles = append(obstacles, blockedTunnels(ctx, view.View, l)...)
-	return TrialResult{Key: key, Obstacles: obstacles}, err
+	return TrialResult{Key: key, MTU: s.interfaceMTU(l), Obstacles: obstacles}, err
 }
 
 // blockedTunnels returns the overlays whose packets this host's firewall would drop in the mesh, although it may admit the probes.
 func blockedTunnels(ctx context.Context, view *state.View, l layout) []api.Error {
 	var bridges []firewall.Bridge
 	for _, e := range view.Entities(state.EntityNetwork) {
-		if e.IsOverlay() && !e.HasPinnedTunnels() && len(l.peers) > 0 {
+		if e.IsOverlay() && (view.UsesMesh(e) || !e.HasPinnedTunnels()) && len(l.peers) > 0 {
 			tunnel := firewall.Tunnel{Local: l.addressOf(l.self), Peers: collect.Map(l.peers, l.addressOf), Port: e.OverlayPort()}
 			bridges = append(bridges, firewall.Bridge{Name: e.Name, Tunnel: tunnel})
 		}
@@ -191,6 +211,10 @@ func (s *Service) changeTrial(ctx context.Context, view *state.View, step TrialS
 	}
 	s.trial = &trial{layout: l, until: time.Now().Add(trialTime)}
 	err = s.reconcile(ctx)
+	if self, ok := view.Member(id); ok && err == nil && step.NeedsKernel && !self.Witness && s.device.Implementation != api.MeshKernel {
+		err = api.Errorf(api.DriverUnavailable, "The kernel has no WireGuard").
+			WithHint("load the module wireguard, or accept the slower wireguard-go with %s=true", state.MeshEnabled)
+	}
 	return l, wireguard.PublicKey(s.record.Key), err
 }
 

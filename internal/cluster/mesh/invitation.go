@@ -51,7 +51,7 @@ func (s *Service) connect(ctx context.Context, secret string, mesh *api.Mesh, ad
 	if err != nil || len(peers) == 0 {
 		return err
 	}
-	silent, err := s.awaitPaths(ctx, peers, 1)
+	silent, err := s.awaitPaths(ctx, peers, 1, state.MaxMeshMTU)
 	if err == nil && len(silent) < len(peers) {
 		return nil
 	}
@@ -74,8 +74,11 @@ func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, sel
 	isMember := func(p api.MeshPeer) bool { return p.Number > 0 && p.Key != "" }
 	peers := collect.Filter(mesh.Peers, isMember)
 	isPrefix := err == nil && prefix.Bits() == 48 && prefix == prefix.Masked() && prefix.Addr().IsPrivate()
-	if !isPrefix || len(peers) == 0 || mesh.Port < 0 || mesh.Port > math.MaxUint16 {
+	if !isPrefix || mesh.Port < 0 || mesh.Port > math.MaxUint16 {
 		return nil, api.Errorf(api.TokenMalformed, "The mesh in the join token is invalid")
+	}
+	if len(peers) == 0 {
+		return nil, api.Errorf(api.AddressUnreach, "The join token has no member's key of the mesh").WithHint("see incus cluster list-tokens")
 	}
 	identity := state.InvitedIdentity(prefix, secret)
 	self.Invited = identity.Address.String()
@@ -108,7 +111,7 @@ func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, sel
 // Obstacles returns the online members to which an invited server has no path.
 func (s *Service) Obstacles(ctx context.Context, mesh *api.Mesh) (obstacles []api.Error) {
 	online := collect.Filter(mesh.Peers, func(p api.MeshPeer) bool { return !p.Offline })
-	silent, err := s.awaitPaths(ctx, online, len(online))
+	silent, err := s.awaitPaths(ctx, online, len(online), state.MaxMeshMTU)
 	if err != nil {
 		return []api.Error{*api.AsError(err)}
 	}

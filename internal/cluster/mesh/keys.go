@@ -82,9 +82,13 @@ func (r record) publicKeys() state.MeshKeys {
 }
 
 func (s *Service) publish(ctx context.Context, id string, keys state.MeshKeys) bool {
-	err := s.cfg.ProposeWithin(ctx, callTimeout, state.KindMeshReport, state.MeshReport{Keys: map[string]state.MeshKeys{id: keys}}, nil)
+	return s.report(ctx, state.MeshReport{Keys: map[string]state.MeshKeys{id: keys}})
+}
+
+func (s *Service) report(ctx context.Context, body state.MeshReport) bool {
+	err := s.cfg.ProposeWithin(ctx, callTimeout, state.KindMeshReport, body, nil)
 	if err != nil {
-		s.cfg.Log.Debug("cannot publish the WireGuard key; retrying", "err", err)
+		s.cfg.Log.Debug("cannot report this member's end of the mesh; retrying", "err", err)
 	}
 	return err == nil
 }

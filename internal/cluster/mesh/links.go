@@ -10,6 +10,7 @@ import (
 	"incusd/api"
 	"incusd/internal/collect"
 	"incusd/internal/host/wireguard"
+	"incusd/internal/state"
 	"incusd/internal/wait"
 )
 
@@ -118,7 +119,7 @@ func (s *Service) probe(ctx context.Context) {
 	if members := collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number != 0 }); len(members) > 0 {
 		s.judgePort(port, len(collect.Filter(members, hasAnswered)), len(members))
 	}
-	_ = s.cfg.Host.Apply(takeRetries(l, retries)) // the next round tries again
+	_ = s.changePeers(takeRetries(l, retries)) // the next round tries again
 }
 
 // probeSizes sends packets with the interface's MTU to those of the answering peers that are due.
@@ -194,9 +195,11 @@ func (s *Service) resolve(ctx context.Context, p api.MeshPeer) (all []netip.Addr
 	return all
 }
 
-// awaitPaths sends packets of the full size to peers, until enough have answered or pathTimeout has passed. It returns the others.
-func (s *Service) awaitPaths(ctx context.Context, peers []api.MeshPeer, enough int) (silent []api.MeshPeer, err error) {
+// awaitPaths sends packets of the full size, or of maxSize, to peers, until enough have answered or pathTimeout has passed. It returns
+// the others.
+func (s *Service) awaitPaths(ctx context.Context, peers []api.MeshPeer, enough, maxSize int) (silent []api.MeshPeer, err error) {
 	l, _, mtu := s.current()
+	mtu = min(mtu, maxSize)
 	silent = slices.Clone(peers)
 	for deadline := time.Now().Add(pathTimeout); len(peers)-len(silent) < enough && time.Now().Before(deadline); {
 		roundTrips, err := s.cfg.Host.Ping(ctx, l.addressOf(l.self), collect.Map(silent, l.addressOf), mtu)
@@ -229,7 +232,7 @@ func (s *Service) markUp(peers []api.MeshPeer) {
 func (s *Service) explainSilence(p api.MeshPeer, self, toSelf string) *api.Error {
 	defer s.lock()()
 	if observed, ok := s.links[s.layout.addressOf(p)]; ok && observed.failures == 0 {
-		return api.Errorf(api.AddressUnreach, "The path between %s and %s drops the mesh's packets of %d bytes", self, p.Name, s.mtu+wireGuardOverhead).
+		return api.Errorf(api.AddressUnreach, "The path between %s and %s drops the mesh's packets of %d bytes", self, p.Name, s.mtu+state.WireGuardOverhead).
 			WithHint("set the MTU of their network interfaces to that of the path, or let the path pass IP fragments")
 	}
 	return api.Errorf(api.AddressUnreach, "The mesh has no path between %s and %s", self, p.Name).

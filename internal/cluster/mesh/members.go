@@ -42,6 +42,7 @@ func (s *Service) talk(ctx context.Context) {
 		return
 	}
 	s.maintainKeys(ctx, view.View)
+	s.confirmLinks(ctx, s.cfg.Store.Local().View) // with the keys that have just been published
 	s.testDirectPaths(ctx, view.View)
 }
 
@@ -106,7 +107,7 @@ func (s *Service) testDirectPaths(ctx context.Context, view *state.View) {
 		observed.directDue = time.Now().Add(directInterval)
 		_, hasEntry := s.device.Peers[p.Key]
 		if lan := endpointsOf(p)[0].literal(); hasEntry && p.NextKey == "" && lan.Addr().IsPrivate() && !known.Endpoint.Addr().IsPrivate() {
-			_ = s.cfg.Host.Apply([]wireguard.Change{{Key: p.Key, Addresses: s.layout.addressesOf(p), Endpoint: lan}}) // the other one works
+			_ = s.changePeers([]wireguard.Change{{Key: p.Key, Addresses: s.layout.addressesOf(p), Endpoint: lan}}) // the other one works
 		}
 	}
 }

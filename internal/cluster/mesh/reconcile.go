@@ -15,13 +15,8 @@ import (
 	"incusd/internal/state"
 )
 
-const (
-	// wireGuardOverhead is that of an underlay with IPv6. minMTU leaves an overlay the minimum of IPv6; a narrower underlay fragments.
-	wireGuardOverhead = 80
-	minMTU            = 1350
-	// departureTime is how long a member that has left gracefully stays a peer, so that it learns of its departure.
-	departureTime = 3 * time.Second
-)
+// departureTime is how long a member that has left gracefully stays a peer, so that it learns of its departure.
+const departureTime = 3 * time.Second
 
 // A departure is a member that has left gracefully. It has no containers, and the overlays no longer accept its packets.
 type departure struct {
@@ -74,6 +69,9 @@ func (s *Service) follow(view *state.View, id string) {
 		if removed, ok := view.Removed(member); ok && removed.Graceful && member != id && s.record.Member == id {
 			s.departed[member] = departure{s.record.Directory.layoutFor(member).self, address, time.Now().Add(departureTime)}
 		}
+	}
+	if self, ok := view.Member(id); ok && self.MeshPending && s.record.Member != id {
+		s.record = record{} // the keys of a former cluster, or of the member that this server is a copy of
 	}
 	s.record.Member, s.record.Directory = id, next
 }
@@ -132,18 +130,24 @@ func (s *Service) apply(ctx context.Context) error {
 	if s.device.LacksRules {
 		s.layout.peers = collect.Filter(l.peers, func(p api.MeshPeer) bool { return p.Number != 0 })
 	}
-	unapplied := s.cfg.Host.Apply(planPeers(s.layout, s.device.Peers, s.record.Routes))
+	unapplied := s.changePeers(planPeers(s.layout, s.device.Peers, s.record.Routes))
 	s.problem = errors.Join(s.device.Problem, s.port.problem(), unapplied)
 	return s.problem
+}
+
+// changePeers changes the entries of the interface. A server that may be a copy keeps those that it has: none after a boot.
+func (s *Service) changePeers(changes []wireguard.Change) error {
+	if s.mayBeCopy {
+		return nil
+	}
+	return s.cfg.Host.Apply(changes)
 }
 
 // interfaceMTU follows the interface that has this server's cluster address, if that is an IP address of the host.
 func (s *Service) interfaceMTU(l layout) int {
 	own, _ := netip.ParseAddrPort(l.self.Address)
-	if underlay, _ := s.cfg.UnderlayMTU(own.Addr()); underlay > 0 {
-		return min(max(underlay-wireGuardOverhead, minMTU), state.MaxMeshMTU)
-	}
-	return state.MaxMeshMTU
+	underlay, _ := s.cfg.UnderlayMTU(own.Addr())
+	return state.MeshMTU(underlay)
 }
 
 // forgetOthers drops what is known about the servers that are no peers. A failed join keeps the routes of the former cluster.

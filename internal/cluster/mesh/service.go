@@ -91,6 +91,8 @@ type Service struct {
 	wake, probeNow, talkNow controller.Signal
 	// status is nil without a mesh. Reading it never waits for the interface.
 	status atomic.Pointer[api.MeshMember]
+	// block is what last kept this pending member waiting despite its links; otherwise nil.
+	block atomic.Pointer[block]
 
 	// mu serializes the changes of the interface, and guards the fields below.
 	mu     lock.Mutex
@@ -110,6 +112,8 @@ type Service struct {
 	expected map[string]time.Time
 	// rotation says what the switch to NextKey waits for.
 	rotation string
+	// mayBeCopy is set from the start of a server that lacks its member's address until Confirm.
+	mayBeCopy bool
 }
 
 // New returns the service. It changes nothing until Start.
@@ -121,6 +125,8 @@ func New(cfg Config) *Service {
 }
 
 // Start brings the mesh up as the local store has it. It needs no database. A failure of the host is not fatal: Run retries.
+//
+// A host that lacks its member's address gets no peers until Confirm. It may be a copy, whose handshake would divert the original's traffic.
 func (s *Service) Start(ctx context.Context) error {
 	text, err := s.cfg.Local.Mesh()
 	if err != nil || text == nil {
@@ -131,10 +137,20 @@ func (s *Service) Start(ctx context.Context) error {
 		return fmt.Errorf("the mesh in the local store: %w", err)
 	}
 	s.saved = s.record.clone()
+	own, _ := netip.ParseAddrPort(s.desired().self.Address)
+	_, notOwn := s.cfg.UnderlayMTU(own.Addr())
+	s.mayBeCopy = notOwn != nil && s.record.Invitation == nil
 	if err := s.apply(ctx); err != nil {
 		s.cfg.Log.Warn("cannot bring the mesh up; retrying", "err", err)
 	}
 	return nil
+}
+
+// Confirm says that the first search for an original of this member has ended. Config.Excluded has its result.
+func (s *Service) Confirm() {
+	defer s.lock()()
+	s.mayBeCopy = false
+	s.wake.Notify()
 }
 
 // Run maintains the mesh until ctx ends. The interface stays afterwards.

@@ -39,12 +39,15 @@ type CloneDetector struct {
 	Process string
 	// Dir is the state directory, which the error's hint names.
 	Dir string
+	// Checked is called after the check at the start.
+	Checked func()
 }
 
 // Run checks once at the start, and then while the server has no leader: a leader never contacts a clone. It returns
 // when ctx ends.
 func (c CloneDetector) Run(ctx context.Context) {
 	_ = c.check(ctx, c.Database()) // the store logs an exclusion, and reports it to every request
+	c.Checked()
 	for wait.Sleep(ctx, cloneCheckInterval) {
 		if store := c.Database(); store.Health().NoLeader > cloneCheckInterval {
 			_ = c.check(ctx, store)

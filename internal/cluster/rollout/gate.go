@@ -225,15 +225,15 @@ var linkFindings = []findings.Code{
 	findings.MeshLinkDown,
 }
 
-// findingObstacles returns the doctor's errors, and its findings about members that are behind. It omits the ignored codes, and
-// findings about the skipped members.
+// findingObstacles returns the doctor's errors, and its findings about members that are behind. It omits the ignored codes,
+// findings about the skipped members, and an overlay in clear text, which does not affect a member's absence.
 func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosis) (all []obstacle) {
 	isSkipped := func(name string) bool {
 		m, ok := view.MemberByName(name)
 		return ok && slices.Contains(r.Skipped, m.ID)
 	}
 	for _, f := range diagnosis.Findings {
-		blocks := f.Severity == api.SeverityError || f.Code == string(findings.Lag)
+		blocks := f.Severity == api.SeverityError && f.Code != string(findings.OverlayUnencrypted) || f.Code == string(findings.Lag)
 		skipped := len(collect.Filter(f.Members, isSkipped))
 		isExplained := skipped > 0 && (skipped == len(f.Members) || slices.Contains(linkFindings, findings.Code(f.Code)))
 		if blocks && !slices.Contains(r.Ignore, f.Code) && !isExplained {

@@ -38,6 +38,7 @@ func TestWitnessHoldsNothingAndForwardsRequests(t *testing.T) {
 		for _, s := range []*clustertest.Server{m1, m2} {
 			fixture.Must(t, w.Do(ctx, "POST", "/1.0/networks?target="+s.Host, api.NetworksPost{Name: "net0"}, nil))
 		}
+		fixture.Must(t, fixture.SetConfig(w, "cluster.mesh", "false"))
 		overlay := api.NetworkPut{Config: api.ConfigMap{"bridge.mode": "overlay", "ipv4.address": "10.0.0.1/24", "ipv6.address": "none"}}
 		fixture.Must(t, w.Do(ctx, "POST", "/1.0/networks", api.NetworksPost{Name: "net0", NetworkPut: overlay}, nil))
 		fixture.DefinePool(t, w, "other", m1, m2)

@@ -65,6 +65,7 @@ func newEvacuationCluster(t *testing.T, networkConfig api.ConfigMap) *evacuation
 	}
 	fixture.MustCreatePool(t, c.m1, "local")
 	network.Config = networkConfig
+	fixture.Must(t, fixture.SetConfig(c.m1, "cluster.mesh", "false"))
 	fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/networks", network, nil))
 	fixture.ApplyLag(c.Cluster, 3)
 	return c

@@ -58,6 +58,7 @@ func loseCluster(t *testing.T, size int, config api.ConfigMap) *lostCluster {
 		return []func(*clustertest.Server){clustertest.WithRealPools}
 	})
 	fixture.MustCreatePool(t, c.Servers()[0], "local")
+	fixture.Must(t, fixture.SetConfig(c.Servers()[0], "cluster.mesh", "false"))
 	overlay := api.NetworksPost{Name: "net0"}
 	overlay.Config = api.ConfigMap{"bridge.mode": "overlay", "ipv4.address": "10.7.0.1/24", "ipv6.address": "none"}
 	fixture.Must(t, c.Servers()[0].Do(c.Context(), "POST", "/1.0/networks", overlay, nil))

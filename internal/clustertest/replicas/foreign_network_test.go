@@ -13,6 +13,7 @@ func TestFailoverKeepsAnAttachmentToAForeignNetwork(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newFailoverCluster(t, 1)
 		post := func(path string, body any) { fixture.Must(t, c.owner.Do(c.Context(), "POST", path, body, nil)) }
+		fixture.Must(t, fixture.SetConfig(c.owner, "cluster.mesh", "false"))
 		network := api.ConfigMap{"bridge.mode": "overlay", "security.isolated": "true", "ipv4.address": "10.7.0.1/24", "ipv6.address": "none"}
 		post("/1.0/networks", api.NetworksPost{Name: "bluenet", NetworkPut: api.NetworkPut{Config: network}})
 		red := api.ConfigMap{"restricted": "true", "restricted.cluster.target": "allow"}

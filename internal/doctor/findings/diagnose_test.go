@@ -209,14 +209,17 @@ var cases = []struct {
 		[]string{"notice overlay_unencrypted m2 m3"}, []string{"run `incus config set cluster.mesh=true`\n"},
 	},
 	{
-		"an overlay on public addresses beside the mesh", 3,
-		func(e *Evidence) { e.withMesh().Overlays["net0"] = Overlay{Pinned: true, Public: []string{"m2"}} },
-		[]string{"notice overlay_unencrypted m2"}, []string{"run `incus network unset net0 overlay.address --target m2`"},
+		"an overlay that waits for the mesh", 3,
+		func(e *Evidence) { e.Overlays = map[string]Overlay{"net0": {Exposed: true}} },
+		[]string{"error overlay_unencrypted"}, []string{"moves to the mesh by itself", "`cluster.mesh=false` keeps the clear text"},
 	},
 	{
-		"an overlay on private addresses beside the mesh", 3,
-		func(e *Evidence) { e.withMesh().Overlays["net0"] = Overlay{Pinned: true} },
-		[]string{"notice overlay_unencrypted"}, []string{"not encrypted despite the mesh"},
+		"an overlay with an obstacle to the mesh", 3,
+		func(e *Evidence) {
+			obstacle := api.Error{Message: "The bridge.mtu is too large", Hint: "unset it"}
+			e.Overlays = map[string]Overlay{"net0": {Exposed: true, Obstacles: []api.Error{obstacle}}}
+		},
+		[]string{"error overlay_unencrypted"}, []string{"The bridge.mtu is too large", "unset it; or keep the clear text"},
 	},
 	{
 		"no member can write", 3,
@@ -929,9 +932,6 @@ var cases = []struct {
 		[]string{"notice project_open"}, []string{"br0", "unset red restricted.networks.access", "unset red restricted.networks.filtering"},
 	},
 	{
-		"a relay that bypasses an ACL", 3,
-		func(e *Evidence) { e.ACLBypasses = []ACLBypass{{Cause: "hides its clients", Next: "set nat=true"}} },
-	{
 		"a rule for the members' overlay addresses", 3,
 		func(e *Evidence) { e.MemberRules = []MemberRule{{ACL: "web", Source: "10.9.0.0/24", Network: "net0"}} },
 		[]string{"notice acl_names_members"}, []string{"`incus network acl edit web`"},
@@ -941,6 +941,9 @@ var cases = []struct {
 		func(e *Evidence) { e.HostNamesServed = []string{"br0"} },
 		[]string{"notice host_names_served"}, []string{"`incus network unset br0 dns.include_hosts`"},
 	},
+	{
+		"a relay that bypasses an ACL", 3,
+		func(e *Evidence) { e.ACLBypasses = []ACLBypass{{Cause: "hides its clients", Next: "set nat=true"}} },
 		[]string{"warning acl_bypassed"}, []string{"hides its clients", "nat=true"},
 	},
 	{

@@ -57,8 +57,10 @@ type Overlay struct {
 	IPv6 bool
 	// Payload is the largest IP packet that the members' underlay interfaces carry without fragmentation.
 	Payload int
-	// Mesh is true if the tunnels run over the mesh. Pinned is true if every member has an overlay.address, which prevents that.
-	Mesh, Pinned bool
+	// Mesh is true if the tunnels run over the mesh. Exposed is true if they do not, although nobody has asked for clear text.
+	Mesh, Exposed bool
+	// Obstacles has the settings that keep an exposed overlay off the mesh.
+	Obstacles []api.Error
 	// Public has the members whose end of a tunnel has a public address.
 	Public []string
 }

@@ -135,28 +135,24 @@ func (d *diagnosis) meshCaveat(m Member) string {
 		m.Name, meshPathStep(m, []Member{by}))
 }
 
-// unencrypted reports the overlays that send clear text between public addresses, or beside a mesh.
+// unencrypted reports the overlays that send clear text although nobody has asked for that, or between public addresses.
 func (d *diagnosis) unencrypted() {
-	hasMesh := slices.ContainsFunc(d.Members, func(m Member) bool { return m.mesh().Name != "" })
+	const enable = "`incus config set cluster.mesh=true`"
 	for _, name := range slices.Sorted(maps.Keys(d.Overlays)) {
 		o := d.Overlays[name]
-		if hasMesh && o.Pinned && len(o.Public) == 0 {
-			d.add(api.SeverityNotice, OverlayUnencrypted, nil,
-				fmt.Sprintf("Network %s is not encrypted despite the mesh, because every member has an overlay.address for it", name),
-				fmt.Sprintf("to encrypt it, run `incus network unset %s overlay.address --target MEMBER` for each member", name))
+		cause := fmt.Sprintf("Network %s is neither encrypted nor authenticated", name)
+		switch {
+		case o.Exposed && len(o.Obstacles) > 0:
+			first := o.Obstacles[0]
+			d.add(api.SeverityError, OverlayUnencrypted, nil, fmt.Sprintf("%s. %s", cause, first.Message),
+				first.Hint+"; or keep the clear text with `incus config set cluster.mesh=false`")
+		case o.Exposed:
+			d.add(api.SeverityError, OverlayUnencrypted, nil, cause,
+				"it moves to the mesh by itself once the store format is raised, all servers have the kernel's WireGuard, and UDP at their "+
+					"cluster ports is open. "+enable+" does that now, or lists the obstacles; `cluster.mesh=false` keeps the clear text")
+		case !o.Mesh && len(o.Public) > 0:
+			d.add(api.SeverityNotice, OverlayUnencrypted, o.Public, cause+", and its tunnel has a public address on "+list(o.Public),
+				"to encrypt it, run "+enable)
 		}
-		if o.Mesh || len(o.Public) == 0 {
-			continue
-		}
-		var commands []string
-		if !hasMesh {
-			commands = append(commands, "`incus config set cluster.mesh=true`")
-		}
-		if o.Pinned {
-			commands = append(commands, fmt.Sprintf("`incus network unset %s overlay.address --target %s`", name, o.Public[0]))
-		}
-		d.add(api.SeverityNotice, OverlayUnencrypted, o.Public,
-			fmt.Sprintf("Network %s is neither encrypted nor authenticated, and its tunnel has a public address on %s", name, list(o.Public)),
-			"to encrypt it, run "+list(commands))
 	}
 }

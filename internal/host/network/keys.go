@@ -71,7 +71,7 @@ var workingBridgeKeys = keys.Table{
 	keys.New("ipv6.routing", keys.Bool, "true", "Whether the host forwards the bridge's IPv6 traffic"),
 
 	keys.New("overlay.address", tunnelAddress, "(the member's cluster address)",
-		"Address of the member's tunnel, if `bridge.mode` is `overlay`").Local(),
+		"Address of the member's tunnel, if `bridge.mode` is `overlay` and `cluster.mesh` is `false`").Local(),
 	keys.New("overlay.port", keys.Between(1, 65535), "4789", "UDP port of an overlay's tunnels").WithGap(noOverlay),
 	keys.New("overlay.vni", keys.Between(1, 1<<24-1), "(generated)", "VXLAN network identifier of an overlay").WithGap(noOverlay),
 	keys.New("raw.dnsmasq", keys.String, "", "Additional dnsmasq configuration, which dnsmasq checks before the change is applied"),

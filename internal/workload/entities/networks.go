@@ -12,6 +12,7 @@ import (
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/overlay"
 )
 
 // CreateNetwork creates a managed network. With target it does the first of two steps: it only defines the network for
@@ -40,14 +41,12 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 			return err
 		}
 	}
-	if target == "" && config["bridge.mode"] == "overlay" && isNew(view, owner, post.Name) {
-		if err := s.machine.cfg.Tunnels.CheckMembers(ctx, view.View, owner, post.Name); err != nil {
-			return err
-		}
+	row := state.Entity{Kind: state.EntityNetwork, Project: owner, Name: post.Name, Type: post.Type, Description: post.Description, Config: config}
+	create := func() error { return s.create(ctx, view, row, target, by) }
+	if target == "" && row.IsOverlay() && isNew(view, owner, post.Name) {
+		return s.machine.cfg.Tunnels.Admit(ctx, view.View, owner, post.Name, create)
 	}
-	return s.create(ctx, view, state.Entity{
-		Kind: state.EntityNetwork, Project: owner, Name: post.Name, Type: post.Type, Description: post.Description, Config: config,
-	}, target, by)
+	return create()
 }
 
 // networkConfig checks the configuration of a network and returns it as it was given. stored is the present
@@ -118,6 +117,9 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 				return err
 			}
 		}
+		if err := overlay.CheckChange(view.View, row, now.Config, config); err != nil {
+			return err
+		}
 		if row.IsOverlay() || config["bridge.mode"] != "overlay" {
 			return s.update(ctx, row, view, target, put.Description, config, by)
 		}
@@ -125,13 +127,12 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 		if err != nil {
 			return err
 		}
-		if err := s.machine.cfg.Tunnels.CheckMembers(ctx, view.View, row.Project, row.Name); err != nil {
-			return err
-		}
-		if body.Leases, err = leasesToKeep(view, row, leases(view)); err != nil {
-			return err
-		}
-		return s.change(ctx, row, state.KindEntityUpdate, body, by)
+		return s.machine.cfg.Tunnels.Admit(ctx, view.View, row.Project, row.Name, func() (err error) {
+			if body.Leases, err = leasesToKeep(view, row, leases(view)); err != nil {
+				return err
+			}
+			return s.change(ctx, row, state.KindEntityUpdate, body, by)
+		})
 	})
 }
 

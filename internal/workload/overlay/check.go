@@ -83,18 +83,45 @@ func (p *Planner) suggestion(s source) string {
 	return "ADDRESS"
 }
 
-// CheckMembers rejects a new overlay whose members have no IP version in common. The network may be pending, or a standard
-// bridge. A name that this host cannot resolve, or resolves to a loopback address, may have either version.
-func (p *Planner) CheckMembers(ctx context.Context, view *state.View, project, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
+// Admit checks that the members can connect a new overlay, enables the mesh for it, and then calls create. The network may be
+// pending, or a standard bridge.
+func (p *Planner) Admit(ctx context.Context, view *state.View, project, name string, create func() error) error {
 	e, exists := view.Network(project, name)
 	if !exists || e.Deleting {
 		e = &state.Entity{}
 	}
-	if view.HasMesh() && (len(e.Members) == 0 || view.UsesMesh(e)) {
-		return nil
+	if view.AllowsClearText() {
+		if err := p.checkVersions(ctx, view, e, name); err != nil {
+			return err
+		}
+		return create()
 	}
+	if slices.ContainsFunc(view.Hosts(), func(m *state.Member) bool { return e.Members[m.ID].Config["overlay.address"] != "" }) {
+		return errPinned()
+	}
+	undo, err := p.RequireMesh(ctx, view)
+	if err != nil {
+		return err
+	}
+	if err = create(); err != nil {
+		undo()
+	}
+	return err
+}
+
+// CheckChange rejects a new overlay.address for a network that runs over the mesh.
+func CheckChange(view *state.View, e *state.Entity, before, after map[string]string) error {
+	if address := after["overlay.address"]; address != "" && address != before["overlay.address"] && e.IsOverlay() && view.UsesMesh(e) {
+		return errPinned()
+	}
+	return nil
+}
+
+// checkVersions rejects an overlay in clear text whose members have no IP version in common. A name that this host cannot resolve, or
+// resolves to a loopback address, may have either version.
+func (p *Planner) checkVersions(ctx context.Context, view *state.View, e *state.Entity, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
 	var onlyIPv4, onlyIPv6 []*state.Member
 	for _, m := range view.Hosts() {
 		found, _ := p.Lookup.Addresses(ctx, cmp.Or(e.Members[m.ID].Config["overlay.address"], hostOf(m.Address)))

@@ -84,6 +84,9 @@ func (s *syncer) sync(ctx context.Context, view *state.View, repair bool) {
 		next := s.clusterOf(view, e, self)
 		last, known := s.applied[e.ID]
 		current[e.ID] = next
+		if view.UsesMesh(e) && last.Tunnels[self] != next.Tunnels[self] {
+			s.cfg.SyncMesh(ctx) // the tunnel's rules name the interface, which the same log entry may have asked for
+		}
 		if !known || !incremental {
 			s.cfg.Host.SetOverlay(ctx, e.ID, next, allEndpoints(view, e.ID))
 			continue

@@ -23,8 +23,10 @@ type Planner struct {
 	Lookup resolve.Func
 	// ListensOnAll reports whether a wildcard listener covers a cluster address.
 	ListensOnAll func(address string) bool
-	// SyncMesh makes the interface of the mesh match the local view. It may be nil.
+	// SyncMesh makes the interface of the mesh match the local view.
 	SyncMesh func(context.Context)
+	// RequireMesh is mesh.Service.Require.
+	RequireMesh func(context.Context, *state.View) (undo func(), err error)
 }
 
 // A source is the input from which a tunnel is determined.
@@ -142,7 +144,7 @@ func (p *Planner) findTunnel(ctx context.Context, s source) (state.Tunnel, error
 
 func (p *Planner) meshTunnel(ctx context.Context, s source) (state.Tunnel, error) {
 	mtu, err := p.Host.UnderlayMTU(s.mesh)
-	if err != nil && p.SyncMesh != nil { // the same log entry gives a new member its address and its overlays
+	if err != nil { // the same log entry gives a new member its address and its overlays
 		p.SyncMesh(ctx)
 		mtu, err = p.Host.UnderlayMTU(s.mesh)
 	}
@@ -150,10 +152,14 @@ func (p *Planner) meshTunnel(ctx context.Context, s source) (state.Tunnel, error
 	case err != nil:
 		return state.Tunnel{}, api.Errorf(api.Unavailable, "The interface of the mesh is missing").WithHint("see incus cluster mesh")
 	case s.configured != "":
-		return state.Tunnel{}, api.Errorf(api.ConfigInvalid, "The overlay uses the mesh, because not all members have an overlay.address").
-			WithHint("unset that key; if all members have it, the overlay is not encrypted")
+		return state.Tunnel{}, errPinned()
 	}
 	return state.Tunnel{Address: s.mesh.String(), MTU: mtu}, nil
+}
+
+func errPinned() error {
+	return api.Errorf(api.ConfigInvalid, "The overlay runs over the mesh, where overlay.address has no effect").
+		WithHint("leave that key unset; or, to send the overlays' traffic in clear text, set %s=false", state.MeshEnabled)
 }
 
 // candidates returns the addresses that the member's tunnel could have. There are none if it needs no tunnel.

@@ -130,6 +130,9 @@ func (l *ledger) candidates(req *Request, s *survey) []Candidate {
 			c.PortConflict = cmp.Or(foreignAddress(l.view, published, m), takenPort(l.view, published, m))
 		}
 		s.complete(&c)
+		if l.view.CheckLinked(m.ID, req.Project, req.Devices) != nil {
+			c.Excluded = cmp.Or(c.Excluded, "its links in the mesh do not work yet")
+		}
 		c.Capacity = load.subtractFrom(c.Capacity)
 		all = append(all, c)
 	}

@@ -4,41 +4,41 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 )
 
-const meshKey = "cluster.mesh"
+const (
+	meshKey = "cluster.mesh"
+	// directTimeout limits the first search for a member, outside the mesh.
+	directTimeout = 2 * time.Second
+)
 
 // joinsMesh reports whether the join token is that of a cluster with a mesh.
 func (p *Preseed) joinsMesh() bool { return p.Token != nil && p.Token.Mesh != nil }
 
-// ConnectMesh makes the joining server c connect to the mesh in the token, and returns the members' addresses there. It does
-// nothing if the token has no mesh.
-func (p *Preseed) ConnectMesh(ctx context.Context, a *cli.App, c *client.Client) ([]string, error) {
+// FindMember locates a member of the cluster in the token, for the joining server c. A member behind NAT answers only in the
+// mesh, which c enters if none answers at the token's addresses.
+func (p *Preseed) FindMember(ctx context.Context, a *cli.App, c *client.Client) (string, *x509.Certificate, error) {
 	if !p.joinsMesh() {
-		return nil, nil
+		return a.FindMember(ctx, p.Token)
+	}
+	direct, cancel := context.WithTimeout(ctx, directTimeout)
+	defer cancel()
+	if address, certificate, err := a.FindMember(direct, p.Token); err == nil {
+		return address, certificate, nil
 	}
 	status := a.StatusLine()
 	status("Connecting to the cluster's mesh")
-	defer status("")
-	return c.AcceptMeshInvitation(ctx, api.MeshInvitationPost{
+	inMesh, noPath := c.AcceptMeshInvitation(ctx, api.MeshInvitationPost{
 		Token: api.Secret(p.Cluster.ClusterToken), ServerAddress: client.CanonicalAddress(p.Cluster.ServerAddress),
 	})
-}
-
-// FindMember locates a member of the cluster in the token, for the joining server c. A member behind NAT answers only in the
-// mesh, and a client on another host than c reaches only the token's addresses, so FindMember tries both.
-func (p *Preseed) FindMember(ctx context.Context, a *cli.App, c *client.Client) (string, *x509.Certificate, error) {
-	inMesh, noPath := p.ConnectMesh(ctx, a, c)
-	if noPath != nil && !errors.Is(noPath, api.AddressUnreach) { // the token may have former keys, which the join replaces
-		return "", nil, noPath
-	}
+	status("")
 	search := *p.Token // the token itself must stay as it was issued
 	search.Addresses = slices.Concat(search.Addresses, inMesh)
 	address, certificate, err := a.FindMember(ctx, &search)

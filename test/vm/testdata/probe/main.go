@@ -80,7 +80,7 @@ func send(protocol, address string) string {
 		return "passes"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "refused"
-	case errors.As(err, &failure) && failure.Timeout():
+	case errors.As(err, &failure) && failure.Timeout(), errors.Is(err, syscall.EPERM): // the latter for a host's own datagram
 		return "dropped"
 	}
 	return err.Error()

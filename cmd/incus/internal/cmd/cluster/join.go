@@ -85,10 +85,6 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 	}
 	p.Token, p.Cluster.ClusterToken = &token.ClusterMemberJoinToken, token.String()
 	confirm := func() error {
-		// The preflight uses the address of the remote: this client may be on another host than the server, and so outside the mesh.
-		if _, err := p.ConnectMesh(ctx, a, server); err != nil {
-			return err
-		}
 		report, err := d.Preflight(ctx, p, address, certificate)
 		if err != nil {
 			return err

@@ -60,8 +60,8 @@ func NewCommand(a *cli.App) *cobra.Command {
 			"Without a passphrase, this server opens a session and prints the command to run on the other\n" +
 			"servers. They discover the session by multicast and authenticate with the passphrase. You select the\n" +
 			"servers to admit and answer the storage and network questions once for all of them.\n\n" +
-			"With --mesh, the first server sets cluster.mesh=true after the others have joined. The mesh encrypts\n" +
-			"the overlays with WireGuard, and lets servers behind NAT join later.\n\n" +
+			"With --mesh, the first server sets cluster.mesh=true after the others have joined. That lets servers\n" +
+			"behind NAT join later. An overlay enables the mesh without the flag.\n\n" +
 			"With --preseed, the command is non-interactive: pass the same file to every server.",
 		Example: "  incus cluster form\n  incus cluster form \"maple orbit violin cactus\"\n  incus cluster form --preseed < cluster.yaml\n  incus cluster form --expect server2,server3 --quiet",
 		RunE: func(cmd *cobra.Command, args []string) error {

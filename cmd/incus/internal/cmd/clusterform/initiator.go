@@ -73,7 +73,6 @@ func (h *initiator) run(ctx context.Context) error {
 		reason = fmt.Sprintf("%s could not form the cluster: %v.", h.name, err)
 		return err
 	}
-	// A server that has failed to join must not leave the overlays of the others unencrypted.
 	meshErr := h.enableMesh(ctx)
 	if err := h.report(ctx, results); err != nil {
 		if meshErr != nil {
@@ -355,21 +354,13 @@ func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*pr
 	return p, h.askOverlay(ctx, p)
 }
 
-// overlayQuestion defaults to no, because only the administrator knows whether the servers' network is trusted.
-const overlayQuestion = "Connect the bridge across all servers? This overlay uses unencrypted VXLAN on UDP port 4789 (yes/no) [default=no]: "
-
-// meshOverlayQuestion replaces overlayQuestion if the cluster gets a mesh.
-const meshOverlayQuestion = "Connect the bridge across all servers? This overlay uses the encrypted mesh (yes/no) [default=no]: "
+const overlayQuestion = "Connect the bridge across all servers? This overlay is encrypted, and uses UDP at the servers' port (yes/no) [default=no]: "
 
 // askOverlay offers to turn a new bridge into an overlay. It is the last question, and the end of the input selects its
 // default, so that scripts need not answer it.
 func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
-	question := overlayQuestion
-	if h.mesh {
-		question = meshOverlayQuestion
-	}
 	for _, bridge := range p.Networks {
-		connect, err := h.prompt.YesNo(ctx, question, false)
+		connect, err := h.prompt.YesNo(ctx, overlayQuestion, false)
 		switch {
 		case errors.Is(err, prompt.ErrInputEnded):
 			fmt.Fprintln(h.app.Stdout)
@@ -377,9 +368,6 @@ func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
 			return err
 		case connect:
 			bridge.Config["bridge.mode"] = "overlay"
-			if !h.mesh {
-				h.app.Noticef("To encrypt it once the cluster is formed, run: incus config set cluster.mesh=true")
-			}
 		}
 	}
 	return nil

@@ -1,4 +1,5 @@
-package upgrade
+// Package releases builds the programs of earlier releases from the git history, for the tests in the directories of test.
+package releases
 
 import (
 	"fmt"
@@ -10,11 +11,11 @@ import (
 
 // The commits of the releases, whose clusters must open in every later version. A clone may have no tags.
 const (
-	release010 = "450886d52e8a6188336fa547484c29343477de61" // store format 1
-	release020 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a" // store format 2
-	release030 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6" // store format 3
-	release040 = "cff31921f4feb9eb6bfaca46ec64153f2d85487a" // store format 4
-	release050 = "ba70df058d4e864db48a07eb5f62ba700c6c31e1" // store format 5
+	V010 = "450886d52e8a6188336fa547484c29343477de61" // store format 1
+	V020 = "919139ca7fdb9337913fda25cd209c3c4b8bf37a" // store format 2
+	V030 = "8d79d808b0d4a8cfb551261d56f4ae2ed6dd1dd6" // store format 3
+	V040 = "cff31921f4feb9eb6bfaca46ec64153f2d85487a" // store format 4
+	V050 = "ba70df058d4e864db48a07eb5f62ba700c6c31e1" // store format 5
 )
 
 // sourceTree is the top directory of the repository.
@@ -25,9 +26,9 @@ func hasCommit(commit string) bool {
 	return exec.Command("git", "-C", sourceTree, "cat-file", "-e", commit+"^{commit}").Run() == nil
 }
 
-// downloadModules fills the module cache for buildReleased, which runs in a network namespace without a route to the module proxy.
-func downloadModules() error {
-	for _, released := range []string{release010, release020, release030, release040, release050} {
+// DownloadModules fills the module cache for Build, which runs in a network namespace without a route to the module proxy.
+func DownloadModules() error {
+	for _, released := range []string{V010, V020, V030, V040, V050} {
 		if !hasCommit(released) {
 			continue
 		}
@@ -38,8 +39,8 @@ func downloadModules() error {
 	return nil
 }
 
-// buildReleased returns a directory with the programs of the released commit. It skips the test where the commit is missing.
-func buildReleased(t *testing.T, released string) string {
+// Build returns a directory with the programs of the released commit. It skips the test where the commit is missing.
+func Build(t *testing.T, released string) string {
 	t.Helper()
 	if !hasCommit(released) {
 		t.Skipf("the commit %s is not in these sources", released)

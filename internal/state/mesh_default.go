@@ -1,0 +1,164 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+
+	"incusd/api"
+	"incusd/internal/collect"
+)
+
+// An overlay runs over the mesh unless cluster.mesh is false. While the key is unset, the cluster has no overlay, or one that is
+// older than FeatureDefaultMesh. That one keeps its tunnels until the leader has found no obstacle to the mesh.
+
+// AllowsClearText reports whether overlays need no mesh: the administrator has said so, or their packets cannot leave this host.
+func (v *View) AllowsClearText() bool {
+	if _, isSet := configTable.get(v.txn, primary, MeshEnabled); isSet || !v.Cluster().Enabled {
+		return !v.HasMesh()
+	}
+	return v.IsOnOneHost()
+}
+
+// IsOnOneHost reports whether all members that can have containers are at loopback addresses.
+func (v *View) IsOnOneHost() bool {
+	return !slices.ContainsFunc(v.Hosts(), func(m *Member) bool {
+		at, _ := netip.ParseAddrPort(m.Address) // a name may lead to another host
+		return !at.Addr().IsLoopback()
+	})
+}
+
+// LacksMesh reports whether an overlay would need a mesh that the cluster does not have.
+func (v *View) LacksMesh() bool { return !v.AllowsClearText() && !v.HasMesh() }
+
+// ClearOverlays returns the overlays whose tunnels connect several members outside the mesh.
+func (v *View) ClearOverlays() []*Entity {
+	return collect.Filter(v.Entities(EntityNetwork), v.hasClearTunnels)
+}
+
+func (v *View) hasClearTunnels(e *Entity) bool {
+	o, ok := v.Overlay(e.ID)
+	if !ok || len(o.Tunnels) < 2 {
+		return false
+	}
+	prefix := v.MeshPrefix()
+	return !slices.ContainsFunc(o.memberIDs(), func(id string) bool { return prefix.Contains(o.Tunnels[id].Addr()) })
+}
+
+// MeshObstacles returns the keys of an overlay and its NICs that the mesh could not honor.
+func (v *View) MeshObstacles(e *Entity) (obstacles []api.Error) {
+	payload := MeshMTU(0) - vxlanOverhead6
+	if o, ok := v.Overlay(e.ID); ok {
+		for _, id := range o.memberIDs() {
+			payload = min(payload, MeshMTU(o.Tunnels[id].MTU)-vxlanOverhead6)
+		}
+	}
+	exceeds := func(value string) bool {
+		mtu, _ := strconv.Atoi(value) // it is valid or unset
+		return mtu > payload
+	}
+	for _, id := range e.memberIDs() {
+		if name := v.MemberName(id); e.Members[id].Config["overlay.address"] != "" {
+			obstacles = append(obstacles, *api.Errorf(api.ConfigInvalid, "Network %s has an overlay.address on %s", e.Name, name).
+				WithHint("incus network unset %s overlay.address --target %s", e.Name, name))
+		}
+	}
+	if exceeds(e.Config["bridge.mtu"]) {
+		obstacles = append(obstacles, *api.Errorf(api.ConfigInvalid, "The bridge.mtu of network %s exceeds %d", e.Name, payload).
+			WithHint("incus network unset %s bridge.mtu", e.Name))
+	}
+	for _, endpoint := range v.Endpoints(e.ID) {
+		if i, isNIC := v.Instance(endpoint.InstanceID); isNIC && exceeds(expanded(v.txn, i).Devices[endpoint.Device]["mtu"]) {
+			obstacles = append(obstacles, *api.Errorf(api.ConfigInvalid, "The mtu of NIC %s of instance %s in project %s exceeds %d",
+				endpoint.Device, i.Name, i.Project, payload).WithHint("unset it in the instance or its profile"))
+		}
+	}
+	return obstacles
+}
+
+// enableMeshForFirstOverlay sets cluster.mesh if the command forms a cluster with an overlay, or imports or recovers the first one. A
+// request for an overlay has tried and enabled the mesh before.
+func (tx *transaction) enableMeshForFirstOverlay() {
+	if !tx.has(FeatureDefaultMesh) || len(tx.changed) == 0 && tx.cmd.Kind != KindClusterEnable {
+		return
+	}
+	view := tx.view()
+	isOverlay := func(id string) bool {
+		e, _ := view.Entity(id)
+		return asOverlay(e) != nil
+	}
+	isDue := tx.cmd.Kind == KindClusterEnable
+	if len(view.Overlays()) == 0 {
+		isDue = slices.ContainsFunc(tx.changed, isOverlay)
+	}
+	if !isDue || !view.LacksMesh() {
+		return
+	}
+	if hosts := view.Hosts(); len(hosts) > 1 {
+		for _, m := range hosts {
+			m = m.Clone()
+			m.MeshPending = true
+			memberTable.put(tx, m)
+		}
+	}
+	tx.setSetting(MeshEnabled, "true")
+	tx.emit("config-updated", "/1.0", nil)
+	tx.followMesh()
+}
+
+// checkMeshKept rejects a change of the configuration that has turned the mesh off without asking for clear text.
+func (tx *readTx) checkMeshKept() error {
+	if view := tx.view(); tx.has(FeatureDefaultMesh) && view.LacksMesh() && len(view.Overlays()) > 0 {
+		return api.Errorf(api.InUse, "The overlays use the mesh").WithHint("to send their traffic in clear text, set %s=false", MeshEnabled)
+	}
+	return nil
+}
+
+// IsLinked reports whether a pending member's links work, given the IDs of the members that it has reached in the mesh. Those must
+// include each online member that can have containers on an overlay, and at least one unless the member is alone.
+func (v *View) IsLinked(member string, reached []string) bool {
+	others := collect.Filter(v.MeshMembers(), func(m *Member) bool { return m.ID != member })
+	isMissing := func(m *Member) bool {
+		return !m.Witness && !m.MeshPending && !m.Offline && !slices.Contains(reached, m.ID)
+	}
+	return len(others) == 0 || len(reached) > 0 && !slices.ContainsFunc(others, isMissing)
+}
+
+// NarrowestTunnel returns the lowest MTU of the interfaces that carry the overlays, and at most MaxMeshMTU.
+func (v *View) NarrowestTunnel() int {
+	mtu := MaxMeshMTU
+	for _, o := range v.Overlays() {
+		for _, id := range o.memberIDs() {
+			mtu = min(mtu, cmp.Or(o.Tunnels[id].MTU, mtu))
+		}
+	}
+	return mtu
+}
+
+// CheckLinked rejects an instance with these devices on a member that cannot reach the others on one of its overlays yet.
+func (v *View) CheckLinked(member, project string, devices map[string]map[string]string) error {
+	m, ok := v.Member(member)
+	if !ok || !m.MeshPending {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(devices)) {
+		if e := asOverlay(bridgeOf(v.txn, project, devices[name])); e != nil && v.UsesMesh(e) {
+			return api.Errorf(api.Unavailable, "Member %q cannot use overlay %q until its UDP port %d carries the mesh",
+				m.Name, e.Name, m.MeshPeer().UDPPort()).WithHint("open that port in the firewalls; incus cluster doctor names any other cause")
+		}
+	}
+	return nil
+}
+
+// checkLinked rejects a request that puts a NIC onto an overlay at a pending member. What a server has brought along may stay.
+func (a *allocator) checkLinked(n *overlayNIC) {
+	isRequest := slices.Contains([]string{KindInstanceCreate, KindInstanceUpdate, KindProfileUpdate, KindEntityUpdate}, a.tx.cmd.Kind)
+	if !isRequest || a.tx.recovers || n.old.NetworkID != "" {
+		return
+	}
+	if err := a.tx.view().CheckLinked(n.instance.MemberID, n.instance.Project, map[string]map[string]string{"": n.device}); err != nil {
+		a.conflicts = append(a.conflicts, api.AsError(err))
+	}
+}
