@@ -11,7 +11,8 @@ func overlayOf(view *state.View, n *state.Entity) findings.Overlay {
 	ipv6 := n.Config["ipv6.address"]
 	out := findings.Overlay{IPv6: ipv6 != "" && ipv6 != "none", Payload: view.OverlayPayload(n), Mesh: view.UsesMesh(n)}
 	if o, ok := view.Overlay(n.ID); ok && len(o.Tunnels) > 1 {
-		if out.Exposed = !out.Mesh && !view.AllowsClearText(); out.Exposed {
+		out.Exposed = !out.Mesh && !view.AllowsClearText()
+		if out.Exposed {
 			out.Obstacles = view.MeshObstacles(n)
 		}
 		for _, m := range view.Members() {

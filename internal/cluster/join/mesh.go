@@ -79,7 +79,8 @@ func (a *attempt) choosePath(ctx context.Context, mesh *api.Mesh) error {
 		}
 	}
 	if a.meshKey != "" {
-		if a.noMesh = joinProblems(a.cfg.Mesh.Obstacles(ctx, mesh)); a.noMesh == nil {
+		a.noMesh = joinProblems(a.cfg.Mesh.Obstacles(ctx, mesh))
+		if a.noMesh == nil {
 			return nil
 		}
 		a.cfg.Mesh.Release(ctx)
