@@ -6,39 +6,29 @@ import (
 	"incusd/test/internal/servers"
 )
 
-func TestHostDirectoryOfALaunchGetsNoSetuidRootFile(t *testing.T) {
+func TestHostDirectoryOfALaunchGetsNoSetuidFile(t *testing.T) {
 	h := withApplications(t)
 	dir := t.TempDir()
-	asRoot := func(name, script string) string {
-		return "incus exec " + name + " --user 0 -- sh -ec 'b=/bin/busybox; " + script + "'"
-	}
-	h.sh("cd "+dir+`; mkdir data data/sub large; echo secret >data/sub/seed; chmod 600 data/sub/seed; echo >outside; ln -s ../outside data/link
-		install -m 4755 outside data/old; install -o 1000 -g 1000 outside data/users; cd large; seq 1001 | xargs touch`, "")
-	h.incus("launch", "app", "c", "--volume", dir+"/data:/data", "--volume", dir+"/large:/large", "--volume", dir+"/data:/ro:ro")
+	h.incus("launch", "app", "c", "--volume", dir+":/data")
+	h.sh("incus exec c --user 0 -- sh -ec 'cat /bin/busybox >/data/file; /bin/busybox chmod 755 /data/file; chown 0 /data/file'", "")
+	h.sh("! incus exec c --user 0 -- /bin/busybox chmod 4755 /data/file", "not permitted")
+	h.sh("! incus exec c --user 0 -- /bin/busybox chmod 2755 /data/file", "not permitted")
+	h.sh("! incus file push --mode 4755 --uid 0 "+dir+"/file c/data/pushed", "(?i)permi")
+	h.sh("incus exec c --user 0 -- /bin/busybox mkdir /data/upper /data/work /merged", "")
+	h.sh("! incus exec c --user 0 -- /bin/busybox mount -t overlay -o lowerdir=/bin,upperdir=/data/upper,workdir=/data/work,userxattr o /merged",
+		"permission denied")
+	h.sh("find "+dir+" -perm /6000; stat -c %u:%a "+dir+"/file", "^0:755$")
+	h.sh("incus exec c --user 0 -- /bin/busybox grep CapBnd /proc/self/status", `[0-7]fffffff$`) // without CAP_SETFCAP, which is bit 31
 
-	t.Log("the container's root uses the directories, which have belonged to the host's root")
-	h.sh(asRoot("c", "cd /data; $b stat -c %u:%g . sub/seed users /ro/sub/seed | $b xargs"), "^0:0 0:0 1000:1000 0:0$")
-	h.sh(asRoot("c", "echo more >>/data/sub/seed; $b chown -R 999:999 /data/sub; $b chown 999 /data; cat /large/1; echo >/large/new"), "")
-	h.sh("cd "+dir+"; stat -c %u data/sub/seed large/new large/1 outside data/old | xargs", "^999 2000000000 0 0 0$")
+	h.incus("create", "app", "replaced", "--volume", dir+":/data", "-c", "raw.seccomp=2\ndenylist")
+	h.failsWith("incus start replaced", "would have no effect")
 
-	t.Log("the rest of the container is ordinary")
-	h.sh(asRoot("c", "$b mkdir /lower /merged; $b cp $b /lower/sudo; $b chmod 4755 /lower/sudo; $b chmod g+s /merged /data/sub"), "")
-
-	t.Log("no way of creating a file gives it to the host's root")
-	h.sh(asRoot("c", "$b cp $b /data/file; $b chown 0:0 /data/file; $b chmod 6755 /data/file; ! $b chmod 4777 /data/old"), "")
-	h.sh("incus file push --mode 4755 --uid 0 "+dir+"/outside c/data/pushed", "")
-	h.sh(asRoot("c", "cd /data; $b mkdir upper work; $b mount -t overlay -o lowerdir=/lower,upperdir=upper,workdir=work,userxattr o /merged; "+
-		"$b touch /merged/sudo"), "")
-	const findRoots = ` -type f -perm /6000 \( -uid 0 -o -gid 0 \) -printf '%f\n'`
-	h.sh("test -u "+dir+"/data/upper/sudo; find "+dir+findRoots, "^old$")
-
-	t.Log("a disk without the option keeps the host's root, and gets the option while the container runs")
-	dir = t.TempDir()
+	t.Log("a disk without the option, as an earlier release has stored it, denies nothing")
 	h.incus("launch", "app", "running")
-	h.incus("config", "device", "add", "running", "d", "disk", "path=/data", "shift=true", "source="+dir)
-	h.sh(asRoot("running", "echo >/data/before")+"; stat -c %u "+dir+"/before", "^0$")
-	h.incus("config", "device", "set", "running", "d", "security.setuid=false")
-	h.sh(asRoot("running", "$b chmod 4755 /data/before")+"; stat -c %u "+dir+"/before", "^2000000000$")
+	h.sh("incus config device add running d disk path=/data shift=true raw.mount.options=nosuid source="+dir+"; incus restart --force running", "")
+	h.sh("incus exec running --user 0 -- /bin/busybox chmod u+s /bin/busybox", "")
+	h.failsWith("incus config device set running d security.setuid=false", "only while the container is stopped")
+	h.sh("incus exec running -- /bin/busybox ls /data/file", "")
 }
 
 func TestTenantsDoNotGetTheHostsNames(t *testing.T) {

@@ -40,14 +40,15 @@ func TestSystemdBootsConfined(t *testing.T) {
 	}
 }
 
-func TestSystemdBootsWithAHostDirectoryThatDeniesSetuidRootFiles(t *testing.T) {
+func TestSystemdBootsWithAHostDirectoryThatDeniesSetuidFiles(t *testing.T) {
 	g := newServer(t, "zfs")
 	g.serveImages()
-	g.sh("rm -rf /srv/data; mkdir -p /srv/data")
+	g.sh("rm -rf /srv/data; mkdir -p /srv/data/{upper,work}")
 	g.runContainer("13", "images:debian/13 c --volume /srv/data:/data", func(g *guest) {
 		g.booted("c")
-		g.sh("incus exec c -- sh -ec 'echo >/data/file; chmod 4755 /data/file; echo >/file; chmod 6755 /file'")
-		g.says("stat -c %u /srv/data/file", "^2000000000$")
+		g.fails("incus exec c -- sh -c 'echo >/data/file; chmod 4755 /data/file'", "not permitted")
+		g.fails("incus exec c -- mount -t overlay -o lowerdir=/usr/bin,upperdir=/data/upper,workdir=/data/work,userxattr o /mnt", "mount")
+		g.says("incus exec c -- mount -t tmpfs t /mnt; find /srv/data -perm /6000", "^$")
 	})
 }
 

@@ -96,7 +96,7 @@ var diskOptions = keys.Table{
 	keys.New("recursive", keys.Bool, "false", "Whether to include the mounts below the source").WithGap(falseOnRoot),
 	keys.New("required", keys.Bool, "true", "Whether a missing source prevents the container from starting").WithGap(trueOnRoot),
 	keys.New("security.setuid", keys.Bool, "true",
-		"Whether `shift` maps the container's root to the host's, so that it can [create setuid-root files](applications.md#host-directories)"),
+		"Whether the container can [create setuid and setgid files](applications.md#host-directories) while it can write to this host path"),
 	keys.New("shift", keys.Bool, "false",
 		"Whether to idmap a host path, so that its files have the same owner IDs in the container").WithGap(falseOnRoot),
 	keys.New("size", size, "",

@@ -60,6 +60,9 @@ func (c *config) appArmor(s Spec) error {
 	if s.Privileged {
 		rules = privilegedRules
 	}
+	if s.Syscalls.NoSetuid {
+		rules += "\n" + noOverlayRule
+	}
 	for rule := range strings.Lines(rules + "\n" + s.AppArmor) {
 		rule = strings.TrimSpace(rule)
 		if rule != "" { // an empty value would clear the earlier rules

@@ -47,6 +47,9 @@ func (m Mount) attach(ctx context.Context, c *live) error {
 	if err := c.save(); err != nil {
 		return err
 	}
+	if err := m.checkSetuid(c.Spec); err != nil {
+		return err
+	}
 	tree, isDir, err := m.ready(ctx, c)
 	if m.canSkip(err) {
 		return nil
@@ -99,7 +102,7 @@ func (m Mount) ready(ctx context.Context, c *live) (tree int, isDir bool, err er
 			return fmt.Errorf("lock the mount flags: %w", err)
 		}
 		if m.isIDMapped() {
-			if err := m.mapForContainer(r, s, locked, init.pid); err != nil {
+			if err := m.mapOwners(locked, init.pid); err != nil {
 				unix.Close(locked)
 				return err
 			}

@@ -264,6 +264,9 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", nil, err
 	}
+	if s.Syscalls.NoSetuid && s.Application != nil {
+		s.Syscalls.Deny = mountWithOptions + s.Syscalls.Deny
+	}
 	provided, err := r.applicationMounts(s)
 	if err != nil {
 		return now, "", nil, err

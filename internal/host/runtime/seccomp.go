@@ -17,6 +17,8 @@ type Syscalls struct {
 	Unusual bool
 	// NoSubvolumes extends a denylist by the creation of btrfs subvolumes.
 	NoSubvolumes bool
+	// NoSetuid extends a denylist by setting the setuid and setgid bits, and denies file capabilities; see Mount.NoSetuid.
+	NoSetuid bool `json:",omitempty"`
 	// Profile is a complete LXC seccomp profile that overrides the other fields.
 	Profile string
 }
@@ -44,6 +46,9 @@ func (s Syscalls) profile() string {
 	if s.NoSubvolumes {
 		s.Deny = subvolumeCalls + s.Deny
 	}
+	if s.NoSetuid {
+		s.Deny = setuidCalls() + s.Deny
+	}
 	switch {
 	case s.Profile != "":
 		return s.Profile
@@ -61,7 +66,7 @@ var unknownCall = regexp.MustCompile(`The syscall\[([^\]]+)\] is is undefined`)
 // check fails if a denied call is not in effect. LXC skips unknown names, and reports that only in its log.
 func (s Syscalls) check(log string) error {
 	_, policy, _ := strings.Cut(s.profile(), "\n")
-	if s.Deny == "" && s.Profile == "" || strings.HasPrefix(policy, "allow") || strings.HasPrefix(policy, "white") {
+	if s.Deny == "" && s.Profile == "" && !s.NoSetuid || strings.HasPrefix(policy, "allow") || strings.HasPrefix(policy, "white") {
 		return nil
 	}
 	b, err := os.ReadFile(log)

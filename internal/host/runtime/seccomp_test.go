@@ -42,3 +42,12 @@ func TestSystemCallThatCannotBeForbiddenIsRefused(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// The kernel ignores the mode of an open that creates nothing, so a program may pass any value.
+func TestSetuidRulesIgnoreTheModeOfAnOpenThatCreatesNothing(t *testing.T) {
+	for rule := range strings.Lines(setuidCalls()) {
+		if call, _, _ := strings.Cut(rule, " "); (call == "open" || call == "openat") && strings.Count(rule, "[") != 2 {
+			t.Errorf("the rule has no condition on the flags: %s", rule)
+		}
+	}
+}

@@ -73,8 +73,8 @@ type Mount struct {
 	// Mapped idmaps the mount like Root, so that files have the same owner IDs inside and outside, and the container's
 	// root has full access. Without it, an unprivileged container sees the files as owned by nobody.
 	Mapped bool
-	// NoSetuidRoot leaves the host's root out of the map of Mapped, so that the container cannot create a setuid-root file in Source.
-	NoSetuidRoot bool `json:",omitempty"`
+	// NoSetuid says that the container must not create setuid files in Source, which requires Syscalls.NoSetuid.
+	NoSetuid bool `json:",omitempty"`
 }
 
 // MemoryDisk is an empty tmpfs.
@@ -111,6 +111,9 @@ func (s Spec) config(dir string, h hierarchies, mounts []stagedMount) (string, e
 	c.set("tty.max", "0")
 	if s.Syscalls != (Syscalls{Unusual: true}) {
 		c.set("seccomp.profile", filepath.Join(dir, "seccomp"))
+	}
+	if s.Syscalls.NoSetuid {
+		c.set("cap.drop", "setfcap")
 	}
 	if err := c.appArmor(s); err != nil {
 		return "", err

@@ -97,7 +97,7 @@ func (m *stagedMount) mount(r *Runtime, s Spec, userns int) error {
 	}
 	defer unix.Close(tree)
 	if m.isIDMapped() && userns != 0 {
-		if err := m.mapForContainer(r, s, tree, userns); err != nil {
+		if err := m.mapOwners(tree, userns); err != nil {
 			return err
 		}
 	}

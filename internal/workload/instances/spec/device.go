@@ -48,7 +48,12 @@ func addDevice(view *state.View, spec *runtime.Spec, i *state.Instance, name str
 			m.Memory.Public = i.IsApplication() && device["initial.mode"] == "" // as in Docker
 		}
 		m.Within = view.DiskBaseDir(i.Project, m.Source)
-		m.NoSetuidRoot = isFalse(device["security.setuid"])
+		m.NoSetuid = isFalse(device["security.setuid"]) && !m.ReadOnly
+		if m.NoSetuid && spec.Syscalls.Profile+spec.Syscalls.Allow != "" {
+			return api.Errorf(api.BadRequest, "security.setuid=false would have no effect with raw.seccomp or security.syscalls.allow").
+				WithHint("unset that key, or the disk's security.setuid")
+		}
+		spec.Syscalls.NoSetuid = spec.Syscalls.NoSetuid || m.NoSetuid
 		spec.Mounts = append(spec.Mounts, m)
 		return CheckSource(view, i, name, device)
 	}

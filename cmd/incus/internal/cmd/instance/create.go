@@ -189,6 +189,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	instance, _, err := c.Instance(ctx, name)
 	if err == nil {
 		warnIfNoNetwork(a, instance)
+		warnOfDeniedSetuid(a, arg, instance)
 		warnAboutApplication(a, arg, instance, warnOfKeptVolumes(ctx, a, c, instance))
 	}
 	if err == nil && start {
