@@ -78,11 +78,22 @@ func (v *View) MeshObstacles(e *Entity) (obstacles []api.Error) {
 	return obstacles
 }
 
+// AllMeshObstacles returns the MeshObstacles of all overlays.
+func (v *View) AllMeshObstacles() (obstacles []api.Error) {
+	for _, e := range v.Entities(EntityNetwork) {
+		if asOverlay(e) != nil {
+			obstacles = append(obstacles, v.MeshObstacles(e)...)
+		}
+	}
+	return obstacles
+}
+
 // enableMeshForFirstOverlay sets cluster.mesh if the command forms a cluster with an overlay, or imports or recovers the first one. A
-// request for an overlay has tried and enabled the mesh before.
-func (tx *transaction) enableMeshForFirstOverlay() {
+// request for an overlay has tried and enabled the mesh before. Except in a recovery, a setting that the mesh could not honor rejects
+// the command.
+func (tx *transaction) enableMeshForFirstOverlay() error {
 	if !tx.has(FeatureDefaultMesh) || len(tx.changed) == 0 && tx.cmd.Kind != KindClusterEnable {
-		return
+		return nil
 	}
 	view := tx.view()
 	isOverlay := func(id string) bool {
@@ -94,7 +105,11 @@ func (tx *transaction) enableMeshForFirstOverlay() {
 		isDue = slices.ContainsFunc(tx.changed, isOverlay)
 	}
 	if !isDue || !view.LacksMesh() {
-		return
+		return nil
+	}
+	if obstacles := view.AllMeshObstacles(); len(obstacles) > 0 && !tx.restoresRows() {
+		return api.Errorf(api.ConfigInvalid, "The overlays would use the mesh: %s", obstacles[0].Message).
+			WithHint("%s; or, to send the overlays' traffic in clear text, set %s=false", obstacles[0].Hint, MeshEnabled)
 	}
 	if hosts := view.Hosts(); len(hosts) > 1 {
 		for _, m := range hosts {
@@ -106,6 +121,10 @@ func (tx *transaction) enableMeshForFirstOverlay() {
 	tx.setSetting(MeshEnabled, "true")
 	tx.emit("config-updated", "/1.0", nil)
 	tx.followMesh()
+	if tx.restoresRows() {
+		return nil
+	}
+	return tx.checkMeshUncaptured()
 }
 
 // checkMeshKept rejects a change of the configuration that has turned the mesh off without asking for clear text.

@@ -195,7 +195,9 @@ func (tx *transaction) followOverlays() error {
 	if !tx.has(FeatureOverlays) {
 		return nil
 	}
-	tx.enableMeshForFirstOverlay()
+	if err := tx.enableMeshForFirstOverlay(); err != nil {
+		return err
+	}
 	var overlays []*Entity
 	readdress := map[string]bool{}
 	for _, id := range distinct(tx.changed) {

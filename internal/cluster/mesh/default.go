@@ -26,6 +26,9 @@ func (s *Service) Require(ctx context.Context, view *state.View) (undo func(), e
 	if !view.LacksMesh() {
 		return func() {}, nil
 	}
+	if !view.Has(state.FeatureMesh) {
+		return nil, errTooOld()
+	}
 	if err := s.enable(ctx, view); err != nil {
 		problem := api.AsError(err)
 		return nil, problem.WithHint("%s", problem.Hint+clearTextHint)
@@ -44,7 +47,7 @@ func (s *Service) Lead(ctx context.Context) {
 	loop := controller.Loop{Watch: controller.Settings, Failure: "the overlays are not encrypted yet"}
 	loop.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		view := pass.View.View
-		if !view.Has(state.FeatureDefaultMesh) || !view.LacksMesh() || len(view.ClearOverlays()) == 0 {
+		if !view.Has(state.FeatureDefaultMesh) || !view.LacksMesh() || len(view.Overlays()) == 0 {
 			return nil
 		}
 		pass.RepeatIn(firstRetry) // a rollout and the overlays are in other tables
@@ -66,22 +69,15 @@ func isSettled(view *state.View) bool {
 
 // enable tries the mesh and sets cluster.mesh, unless an overlay in clear text would suffer.
 func (s *Service) enable(ctx context.Context, view *state.View) error {
-	existing := view.ClearOverlays()
-	switch {
-	case !view.Has(state.FeatureMesh):
-		return errTooOld()
-	case len(existing) > 0 && !view.Has(state.FeatureDefaultMesh):
+	hasTraffic := len(view.ClearOverlays()) > 0
+	if hasTraffic && !view.Has(state.FeatureDefaultMesh) {
 		return api.Errorf(api.UpgradeUnfinished, "A new overlay needs the mesh, to which the existing ones move after the upgrade").
 			WithHint("finish the upgrade, or move them now with %s=true", state.MeshEnabled)
 	}
-	var obstacles []api.Error
-	for _, e := range existing {
-		obstacles = append(obstacles, view.MeshObstacles(e)...)
-	}
-	if err := refusal("enabled", obstacles); err != nil {
+	if err := refusal("enabled", view.AllMeshObstacles()); err != nil {
 		return err
 	}
-	if err := s.prepareMesh(ctx, view, len(existing) > 0); err != nil {
+	if err := s.prepareMesh(ctx, view, hasTraffic); err != nil {
 		return err
 	}
 	return s.setKey(ctx, "true", (*state.View).LacksMesh)

@@ -150,3 +150,33 @@ func TestOverlayOfAnUpgradedClusterSwitchesWhenNothingWouldSuffer(t *testing.T) 
 		}
 	})
 }
+
+func TestOverlayOfAnUpgradedClusterOfOneSwitchesBeforeTheNextJoin(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewClusterWithPool(t, 1, fixture.Unprepared)
+		s := c.Servers()[0]
+		installWireGuard(api.MeshKernel, s)
+		fixture.Must(t, fixture.SetConfig(s, state.MeshEnabled, "false"))
+		fixture.Must(t, createOverlay(s, "net0", "10.7.0.1/24"))
+		fixture.Must(t, s.Propose(c.Context(), state.KindConfigSet, state.ConfigSet{Set: map[string]string{state.MeshEnabled: ""}}))
+		c.Eventually("the mesh is enabled", checkMesh(s, true))
+	})
+}
+
+func TestBootstrapRefusesAnOverlayThatDoesNotFitTheMesh(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := clustertest.New(t, 0)
+		s := c.AddServer()
+		installWireGuard(api.MeshKernel, s)
+		fixture.Must(t, createOverlay(s, "net0", "10.7.0.1/24"))
+		fixture.Must(t, setNetwork(s, "net0", "bridge.mtu", "1450"))
+		fixture.Must(t, fixture.SetConfig(s, "core.https_address", s.Address()))
+		err := s.Run(c.Context(), "PUT", "/1.0/cluster", api.ClusterPut{Cluster: api.Cluster{ServerName: s.Host, Enabled: true}})
+		fixture.RequireMentions(t, err, "bridge.mtu of network net0 exceeds 1350")
+		fixture.Must(t, setNetwork(s, "net0", "bridge.mtu", ""))
+		s.MustBootstrap()
+		fixture.Must(t, checkMesh(s, true)())
+	})
+}

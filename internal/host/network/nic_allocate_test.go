@@ -64,7 +64,12 @@ func TestTargetWhoseLeaseHasExpiredGoesBackToItsContainer(t *testing.T) {
 		targets = append(targets, netip.MustParseAddr(g.address))
 	}
 	must(t, l.deleteLeases(l.bridge, func(string) bool { return true }))
-	_, err := l.KeepTargets(l.bridge, map[netip.Addr]string{targets[0]: "", targets[1]: "", targets[2]: "shop"})
+	if owned, err := l.KeepTargets(l.bridge, map[netip.Addr]string{targets[0]: ""}, false); err != nil || owned[0].Client != nobody {
+		t.Fatalf("the unused target of a new forward has become %v, %v", owned, err)
+	}
+	_, err := l.KeepTargets(l.bridge, nil, false)
+	must(t, err)
+	_, err = l.KeepTargets(l.bridge, map[netip.Addr]string{targets[0]: "", targets[1]: "", targets[2]: "shop"}, true)
 	must(t, err)
 	for n, target := range targets {
 		if g := l.plug(fmt.Sprint("web", n), n+1, Settings{}); (g.address == target.String()) != (n < 2) {

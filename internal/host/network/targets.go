@@ -42,7 +42,8 @@ type Target struct {
 
 // KeepTargets replaces the targets of the forwards on an ordinary bridge, and returns them with their owners. projects has an entry
 // for each target: the project for which the cluster has reserved it, or "". A bridge that does not exist is skipped.
-func (m *Manager) KeepTargets(bridge Network, projects map[netip.Addr]string) (next []Target, err error) {
+// mayBeOld says that the targets may be older than these records, and their leases may have expired.
+func (m *Manager) KeepTargets(bridge Network, projects map[netip.Addr]string, mayBeOld bool) (next []Target, err error) {
 	defer m.networks.Lock(bridge.Name)()
 	if _, err := os.Stat(filepath.Join(m.dir(bridge), markFile)); err != nil {
 		return nil, durable.IgnoreMissing(err)
@@ -54,7 +55,7 @@ func (m *Manager) KeepTargets(bridge Network, projects map[netip.Addr]string) (n
 		if n := slices.IndexFunc(old, func(t Target) bool { return t.Address == a }); n >= 0 {
 			t = old[n]
 		} else {
-			if t.Client, err = m.clientAt(bridge, a, nics(), projects[a] == ""); err != nil {
+			if t.Client, err = m.clientAt(bridge, a, nics(), mayBeOld && projects[a] == ""); err != nil {
 				return nil, err
 			}
 			t.Container = nics()[t.Client].Container

@@ -13,7 +13,7 @@ type Host interface {
 	HasFirewall() bool
 	SetChain(ctx context.Context, c network.Chain) error
 	SetDNAT(ctx context.Context, owner, link string, rules []network.DNAT) error
-	KeepTargets(bridge network.Network, projects map[netip.Addr]string) ([]network.Target, error)
+	KeepTargets(bridge network.Network, projects map[netip.Addr]string, mayBeOld bool) ([]network.Target, error)
 	DropFlowsTo(targets []netip.Addr) error
 	EnableHairpin(port string, bridges []string) error
 

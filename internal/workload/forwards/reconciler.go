@@ -49,6 +49,8 @@ type Reconciler struct {
 	applied plan
 	// current is the member ID whose local view has caught up since the daemon's start.
 	current string
+	// hasKeptTargets says that this daemon has recorded the owners of the targets that it found at its start, if there were any.
+	hasKeptTargets bool
 	// local has the targets that were last seen on this member, and departed those whose flows are yet to be dropped.
 	local, departed []netip.Addr
 	// hairpins has the interfaces that have been considered for hairpin mode.
@@ -155,6 +157,7 @@ func (r *Reconciler) pass(ctx context.Context, refresh bool) (current bool, err 
 	member := r.env.Store.ID()
 	if len(r.record.Networks)+len(r.record.Floating) == 0 && len(planFor(r.env.Store.Local().View, member).networks) == 0 {
 		r.withheld.Store(nil)
+		r.hasKeptTargets = true
 		return true, nil
 	}
 	if r.current != member {

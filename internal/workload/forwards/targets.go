@@ -43,7 +43,7 @@ func (r *Reconciler) keepTargets(ctx context.Context, view *raftstore.View, netw
 				targets[a] = cmp.Or(targets[a], f.Reserved[a.String()])
 			}
 		}
-		owned, err := r.host.KeepTargets(network.Network{ID: id, Name: e.Name, Config: e.Config}, targets)
+		owned, err := r.host.KeepTargets(network.Network{ID: id, Name: e.Name, Config: e.Config}, targets, !r.hasKeptTargets)
 		problems = errors.Join(problems, err)
 		if len(owned) == 0 || !view.HasQuorum() || !view.Has(state.FeatureLeasedTargets) {
 			continue
@@ -52,6 +52,7 @@ func (r *Reconciler) keepTargets(ctx context.Context, view *raftstore.View, netw
 			r.env.Log.Debug("cannot reserve the targets of forwards for their projects", "err", err) // repeated at the next refresh
 		}
 	}
+	r.hasKeptTargets = true
 	return problems
 }
 

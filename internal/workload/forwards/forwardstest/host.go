@@ -31,7 +31,7 @@ func (*Host) SetChain(context.Context, network.Chain) error { return nil }
 func (*Host) SetDNAT(context.Context, string, string, []network.DNAT) error { return nil }
 
 // KeepTargets does nothing.
-func (*Host) KeepTargets(network.Network, map[netip.Addr]string) ([]network.Target, error) {
+func (*Host) KeepTargets(network.Network, map[netip.Addr]string, bool) ([]network.Target, error) {
 	return nil, nil
 }
 
