@@ -24,6 +24,7 @@ func (s *Server) networksGet(c *call, view *raftstore.View, scope projectScope) 
 	if err != nil {
 		return reply{}, err
 	}
+	tenant := view.Tenant(c.caller.requestor())
 	rows := inProjects(c, scope, networkRow.url, func(project string, all bool) (rows []networkRow) {
 		for _, e := range entities.NetworkRows(view, project, all) {
 			rows = append(rows, networkRow{name: e.Name, managed: e})
@@ -33,7 +34,7 @@ func (s *Server) networksGet(c *call, view *raftstore.View, scope projectScope) 
 				rows = append(rows, networkRow{name: n.Name, found: n})
 			}
 		}
-		return rows
+		return slices.DeleteFunc(rows, func(row networkRow) bool { return !tenant.SeesNetwork(project, row.name) })
 	})
 	slices.SortStableFunc(rows, func(a, b networkRow) int { return strings.Compare(a.name, b.name) })
 	show := entities.Show(view)
@@ -69,6 +70,9 @@ func isPair(n api.Network) bool { return strings.HasPrefix(n.Name, "veth") }
 
 // networkGet shows a network, or an interface of one member: GET /1.0/networks/NAME.
 func (s *Server) networkGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
+	if !view.Tenant(c.caller.requestor()).SeesNetwork(scope.name, c.name("name")) {
+		return reply{}, unlessStale(view, api.Errorf(api.NotFound, "Network not found"))
+	}
 	network, err := entities.Network(view, scope.name, c.name("name"), s.on(c, view))
 	if err == nil {
 		return s.shownNetwork(c, view, network), nil

@@ -5,6 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/bounded"
+	"incusd/internal/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -55,12 +56,18 @@ func (h objectHandlers[T, O, P]) shower(c *call, view *raftstore.View) func(*T) 
 }
 
 func (h objectHandlers[T, O, P]) list(_ *Server, c *call, view *raftstore.View, scope projectScope) (reply, error) {
-	rows := inProjects(c, scope, h.service.Kind.URL, func(project string, all bool) []*T { return h.service.List(view, project, all) })
+	tenant := view.Tenant(c.caller.requestor())
+	rows := inProjects(c, scope, h.service.Kind.URL, func(project string, all bool) []*T {
+		return collect.Filter(h.service.List(view, project, all), func(row *T) bool { return tenant.SeesObject(project, row) })
+	})
 	return listed(c, view, rows, h.service.Kind.URL, h.shower(c, view))
 }
 
 func (h objectHandlers[T, O, P]) get(_ *Server, c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	row, err := h.service.Find(view, scope.name, c.name("name"))
+	if err == nil && !view.Tenant(c.caller.requestor()).SeesObject(scope.name, row) {
+		err = h.service.Kind.ErrNotFound()
+	}
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}

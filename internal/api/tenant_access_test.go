@@ -288,6 +288,47 @@ func TestRestrictedClientInAnOrdinaryProject(t *testing.T) {
 	wantRefusal(t, s.do(forward), http.StatusForbidden, api.NotAuthorized, "isn't allowed to use the listen address")
 }
 
+func TestRestrictedClientNeitherSeesNorJoinsTheNetworkOfAnotherProject(t *testing.T) {
+	for _, restricted := range []bool{false, true} {
+		s := newShop(t, restricted)
+		s.send("POST", "/1.0/network-acls", `{"name":"zebranet"}`, 201)
+		s.send("POST", "/1.0/networks", `{"name":"br0"}`, 201)
+		s.send("POST", "/1.0/networks", `{"name":"zebranet","config":{"security.isolated":"true","security.acls":"zebranet"}}`, 201)
+		s.send("POST", "/1.0/projects", `{"name":"zebra","config":{"restricted":"true","restricted.networks.access":"zebranet"}}`, 201)
+		list := func(cert *x509.Certificate, path string) string {
+			return s.do(request{method: "GET", path: path + "?recursion=1&project=shop", cert: cert}).Body.String()
+		}
+		if seen := list(s.cert, "/1.0/networks") + list(s.cert, "/1.0/network-acls"); strings.Contains(seen, "zebra") || !strings.Contains(seen, "br0") {
+			t.Errorf("the client sees %s", seen)
+		}
+		if seen := list(nil, "/1.0/networks"); !strings.Contains(seen, "zebranet") {
+			t.Errorf("an administrator sees %s", seen)
+		}
+		s.want("not found", "GET", "/1.0/networks/zebranet", "")
+		s.want("not found", "GET", "/1.0/network-acls/zebranet", "")
+		for _, path := range []string{"/1.0/instances/plain", "/1.0/profiles/default"} {
+			s.want("belongs to other projects", "PATCH", path, `{"devices":{"a":{"type":"nic","network":"zebranet"}}}`)
+			if !restricted {
+				s.want("belongs to other projects", "PATCH", path, `{"devices":{"a":{"type":"nic","nictype":"bridged","parent":"zebranet"}}}`)
+			}
+		}
+	}
+}
+
+func TestRestrictedClientCannotTakeTheMACAddressOfAnotherProject(t *testing.T) {
+	s := newShop(t, true)
+	const nic = `"devices":{"eth0":{"type":"nic","network":"br0"}}`
+	const address = `"config":{"volatile.eth0.hwaddr":"10:66:6a:00:00:01"}`
+	s.send("POST", "/1.0/networks", `{"name":"br0"}`, 201)
+	s.send("PUT", "/1.0/profiles/default", "{"+onLocal+"}", 200)
+	w := s.do(request{method: "POST", path: "/1.0/instances", body: `{"name":"own","source":{"type":"none"},` + nic + "," + address + "}"})
+	if op := get[api.Operation](s.fixture, "/1.0/operations/"+metadata[api.Operation](t, w, http.StatusAccepted).ID+"/wait"); op.Err != "" {
+		t.Fatal(op.Err)
+	}
+	s.want("", "PATCH", "/1.0/instances/plain", "{"+nic+"}")
+	s.want("already defined on another NIC", "PATCH", "/1.0/instances/plain", "{"+address+"}")
+}
+
 func TestRestrictedClientSeesNoOtherClient(t *testing.T) {
 	s := newShop(t, false)
 	own := trust.Fingerprint(s.cert)

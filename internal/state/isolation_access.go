@@ -12,10 +12,15 @@ import (
 
 // isForeign reports whether a network is isolated, and was given to other projects but not to the restricted project p.
 func (tx *readTx) isForeign(network *Entity, p *Project) bool {
+	return p.restricted() && tx.belongsToOthers(network, p)
+}
+
+// belongsToOthers is isForeign for any project.
+func (tx *readTx) belongsToOthers(network *Entity, p *Project) bool {
 	isGiven := func(to *Project) bool {
 		return slices.Contains(api.ParseList(to.Config[restrictedNetworks]), network.Name)
 	}
-	return network.IsIsolated() && p.restricted() && !isGiven(p) && slices.ContainsFunc(projectTable.list(tx.Txn, primary), isGiven)
+	return network.IsIsolated() && !isGiven(p) && slices.ContainsFunc(projectTable.list(tx.Txn, primary), isGiven)
 }
 
 // RefusesNewNICs reports whether a project cannot attach to a network, because that is foreign to it.
@@ -85,10 +90,14 @@ func (tx *readTx) permitAttachments(project string, had, has []string) error {
 	}
 	for _, name := range has {
 		if left[name] == 0 {
-			return forbidden("The isolated network %q belongs to other projects", name).
-				WithHint("use another network, or let an administrator list this one in %s of project %q", restrictedNetworks, project)
+			return errForeignNetwork(name, project)
 		}
 		left[name]--
 	}
 	return nil
+}
+
+func errForeignNetwork(network, project string) *api.Error {
+	return forbidden("The isolated network %q belongs to other projects", network).
+		WithHint("use another network, or let an administrator list this one in %s of project %q", restrictedNetworks, project)
 }

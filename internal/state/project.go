@@ -250,6 +250,9 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 	}
 	p.BackupTag = old.BackupTag
 	projectTable.put(tx, &p)
+	if !p.HasRestrictionsOf(old) {
+		tx.countRevocation(true)
+	}
 	tx.emitProject(&p, "updated", nil)
 	return nil, nil
 }

@@ -1,6 +1,10 @@
 package state
 
-import "slices"
+import (
+	"maps"
+	"slices"
+	"strings"
+)
 
 // A revocation is a change that takes access away. The cluster counts revocations, and each backup repository records how many of
 // them its latest backup of the cluster state includes. A rebuild from a repository that is behind would give the access back.
@@ -35,6 +39,33 @@ func (tx *transaction) countRevocation(isUrgent bool) {
 func (c *Certificate) Exceeds(other *Certificate) bool {
 	isDenied := func(project string) bool { return !slices.Contains(other.Projects, project) }
 	return other.Restricted && (!c.Restricted || slices.ContainsFunc(c.Projects, isDenied))
+}
+
+func (p *Project) restrictions() map[string]string {
+	keys := WithoutEmpty(p.Config)
+	maps.DeleteFunc(keys, func(key, _ string) bool { return !strings.HasPrefix(key, "restricted") })
+	return keys
+}
+
+// HasRestrictionsOf reports whether two projects agree in the keys that limit their tenants. Each change of those counts as a revocation.
+func (p *Project) HasRestrictionsOf(other *Project) bool {
+	return maps.Equal(p.restrictions(), other.restrictions())
+}
+
+// NarrowedBy returns p without the permissions that a later version of it has withdrawn. It leaves the keys that are lists.
+func (p *Project) NarrowedBy(later *Project) Project {
+	narrowed := *p
+	narrowed.Config = WithoutEmpty(p.Config)
+	for _, key := range slices.Sorted(maps.Keys(p.restrictions())) {
+		if value := p.Config[key]; (value == allow || value == "full") && later.Config[key] != "full" {
+			narrowed.Config[key] = later.Config[key]
+		}
+	}
+	if later.restricted() {
+		narrowed.Config["restricted"] = later.Config["restricted"]
+	}
+	narrowed.Config = WithoutEmpty(narrowed.Config)
+	return narrowed
 }
 
 // AccessKeys is the access that the server's configuration grants.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 )
 
 func TestChangesThatTakeAccessAwayAreCounted(t *testing.T) {
@@ -50,6 +51,23 @@ func TestChangesThatTakeAccessAwayAreCounted(t *testing.T) {
 			if got := w.s.View().Cluster().Revocations; got != want {
 				t.Errorf("version %d, step %d: got %+v, want %+v", version, n, got, want)
 			}
+		}
+	}
+}
+
+func TestChangeOfARestrictionIsARevocation(t *testing.T) {
+	w := newCluster(t)
+	w.restrictedProject("shop", "restricted.containers.privilege=allow")
+	for _, change := range []struct {
+		key  string
+		want uint64
+	}{{"user.note", 0}, {"restricted.containers.privilege", 1}} {
+		old, _ := w.s.View().Project("shop")
+		next := *old
+		next.Config = collect.Merge(old.Config, map[string]string{change.key: "isolated"})
+		w.must(KindProjectUpdate, ProjectUpdate{Project: next, Expect: old.Hash()})
+		if got := w.s.View().Cluster().Revocations.Urgent; got != change.want {
+			t.Errorf("after a change of %s, there are %d revocations", change.key, got)
 		}
 	}
 }

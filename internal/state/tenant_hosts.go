@@ -45,12 +45,13 @@ func (v *View) BridgesWithHostNames() []string {
 
 func isUnset(value string) bool { return value == "" }
 
-// tenantBridges returns the bridges that tenants use, and whose includeHostsKey matches.
+// tenantBridges returns the bridges that tenants use, and whose includeHostsKey matches. The containers of a project without
+// "restricted" reach the DNS of every bridge.
 func (v *View) tenantBridges(matches func(value string) bool) []*Entity {
 	projects := v.tenantProjects()
 	return collect.Filter(v.Entities(EntityNetwork), func(e *Entity) bool {
 		return e.Type == "bridge" && e.Created && matches(e.Config[includeHostsKey]) &&
-			slices.ContainsFunc(projects, func(p *Project) bool { return v.namesNetwork(p, e.Name) })
+			slices.ContainsFunc(projects, func(p *Project) bool { return !p.restricted() || v.namesNetwork(p, e.Name) })
 	})
 }
 

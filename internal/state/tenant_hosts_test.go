@@ -34,4 +34,11 @@ func TestFormat6KeepsTheHostsNamesOnExistingNetworks(t *testing.T) {
 	requireTenantNetworks(0)
 	w.restrictedProject("new", restrictedNetworks+"=private")
 	requireTenantNetworks(1)
+
+	w.createNetwork("unused", "bridge")
+	requireTenantNetworks(1)
+	client := certBody("aa")
+	client.Certificate.Restricted, client.Certificate.Projects = true, []string{"default"}
+	w.must(KindCertificateAdd, client)
+	requireTenantNetworks(2)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -40,11 +41,14 @@ func CarryRevocations(backup []byte, later io.Reader) (revised []byte, warnings 
 		}
 		subjects = append(subjects, r.subject)
 	}
-	if len(subjects) > maxRevokedNames {
-		subjects = append(subjects[:maxRevokedNames], fmt.Sprintf("and %d more", len(subjects)-maxRevokedNames))
-	}
+	narrowed, differing := narrowProjects(tables, laterTables.View(), header.CreatedAt)
+	subjects = append(subjects, narrowed...)
 	if len(subjects) > 0 {
-		warnings = append(warnings, "access that was removed or narrowed after this backup is not restored: "+strings.Join(subjects, ", "))
+		warnings = append(warnings, "access that was removed or narrowed after this backup is not restored: "+shortList(subjects))
+	}
+	if len(differing) > 0 {
+		warnings = append(warnings, "the keys restricted.* were changed after this backup, and former values return; review those of "+
+			shortList(differing))
 	}
 	if key := tables.View().Cluster().Key; key != "" && key != laterTables.View().Cluster().Key {
 		warnings = append(warnings, "the cluster key was replaced after this backup, and the former one returns: if it has leaked, "+
@@ -53,6 +57,35 @@ func CarryRevocations(backup []byte, later io.Reader) (revised []byte, warnings 
 	var out bytes.Buffer
 	err = WriteBackup(&out, tables.View(), header.CreatedAt)
 	return out.Bytes(), warnings, err
+}
+
+func shortList(names []string) string {
+	if len(names) > maxRevokedNames {
+		names = append(names[:maxRevokedNames:maxRevokedNames], fmt.Sprintf("and %d more", len(names)-maxRevokedNames))
+	}
+	return strings.Join(names, ", ")
+}
+
+// narrowProjects withdraws the permissions of projects that later has withdrawn. It names those projects, and those whose restrictions
+// still differ, as when an instance of the backup needs a permission.
+func narrowProjects(tables *state.Store, later *state.View, at time.Time) (narrowed, differing []string) {
+	for _, p := range tables.View().Projects() {
+		now, exists := later.Project(p.Name)
+		if !exists {
+			continue
+		}
+		name, next, view := fmt.Sprintf("project %+q", p.Name), p.NarrowedBy(now), tables.View()
+		if !next.HasRestrictionsOf(p) {
+			body := state.ProjectUpdate{Project: next, Expect: p.Hash()}
+			if err := apply(tables, view.Index()+1, view.Term(), at, state.KindProjectUpdate, body); err == nil {
+				narrowed, p = append(narrowed, name), &next
+			}
+		}
+		if !p.HasRestrictionsOf(now) {
+			differing = append(differing, name)
+		}
+	}
+	return narrowed, differing
 }
 
 // revocationsBetween returns the commands after which earlier grants only the access that both states grant. Access that was added

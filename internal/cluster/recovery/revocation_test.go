@@ -2,7 +2,9 @@ package recovery
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"testing"
 	"time"
@@ -82,5 +84,40 @@ func TestEarlierBackupGrantsOnlyWhatTheLaterOneStillDoes(t *testing.T) {
 		if got, keys := strings.Join(clients, " "), tables.View().AccessKeys(); got != test.want || keys != test.wantKeys {
 			t.Errorf("%s: got %q and %+v", test.name, got, keys)
 		}
+	}
+}
+
+func TestEarlierBackupLosesTheWithdrawnPermissionsOfAProject(t *testing.T) {
+	const privilege, proxy, paths = "restricted.containers.privilege", "restricted.devices.proxy", "restricted.devices.disk.paths"
+	const profiles = state.ProjectFeatureProfiles
+	with := func(config map[string]string) []byte {
+		config[profiles] = "true"
+		_, tables, err := ReadBackup(bytes.NewReader(backupWith(t, "", nil, "")))
+		if err == nil {
+			body := state.ProjectCreate{Project: state.Project{Name: "shop", Config: config}}
+			err = apply(tables, tables.View().Index()+1, 1, time.Now(), state.KindProjectCreate, body)
+		}
+		var out bytes.Buffer
+		if err := errors.Join(err, WriteBackup(&out, tables.View(), time.Now())); err != nil {
+			t.Fatal(err)
+		}
+		return out.Bytes()
+	}
+	earlier := with(map[string]string{privilege: "allow", proxy: "allow", paths: "/srv"})
+	later := with(map[string]string{"restricted": "true", proxy: "allow", paths: "/srv/shop", "restricted.devices.usb": "allow"})
+	revised, warnings, err := CarryRevocations(earlier, bytes.NewReader(later))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, tables, err := ReadBackup(bytes.NewReader(revised))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := map[string]string{profiles: "true", "restricted": "true", proxy: "allow", paths: "/srv"}
+	if p, _ := tables.View().Project("shop"); !maps.Equal(p.Config, want) {
+		t.Errorf("the project has %v", p.Config)
+	}
+	if len(warnings) != 2 || strings.Count(strings.Join(warnings, ""), `project "shop"`) != 2 {
+		t.Errorf("the warnings are %q", warnings)
 	}
 }

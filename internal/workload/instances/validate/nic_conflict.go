@@ -23,7 +23,8 @@ func (n *neighbors) checkChanged(before, after *state.Instance) error {
 	_, had := view.Expand(before)
 	_, all := view.Expand(after)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if all[name]["type"] != "nic" || maps.Equal(all[name], had[name]) {
+		keepsMAC := spec.MAC(before, name, had[name]) == spec.MAC(after, name, all[name]) // a volatile key may have it
+		if all[name]["type"] != "nic" || keepsMAC && maps.Equal(all[name], had[name]) {
 			continue
 		}
 		joins := segment(view, before, had[name]) != segment(view, after, all[name])

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -91,12 +92,13 @@ func (d *teamDeletion) find(ctx context.Context) error {
 		}
 	}
 	for _, n := range networks {
-		if n.Managed && n.Description == teamDescription(d.name) {
+		if n.Managed && d.owns(n) {
 			d.networks = append(d.networks, n.Name)
 		}
 	}
 	for _, a := range acls {
-		if a.Description == teamDescription(d.name) {
+		isOfNetwork := func(n api.Network) bool { return n.Name == a.Name && n.Description == a.Description }
+		if n := slices.IndexFunc(networks, isOfNetwork); n >= 0 && d.owns(networks[n]) || n < 0 && a.Description == teamDescription(d.name) {
 			d.acls = append(d.acls, a.Name)
 		}
 	}
@@ -108,6 +110,18 @@ func (d *teamDeletion) find(ctx context.Context) error {
 			WithHint("to delete it with its contents, run: incus project delete --force %s", d.name)
 	}
 	return nil
+}
+
+// owns reports whether create-team has created a network for this project, which may have had another name then.
+func (d *teamDeletion) owns(n api.Network) bool {
+	lists := func(p api.Project) bool { return slices.Contains(api.ParseList(p.Config["restricted.networks.access"]), n.Name) }
+	founder, isOfTeam := strings.CutPrefix(n.Description, teamDescription(""))
+	if d.project == nil {
+		isRenamed := func(p api.Project) bool { return p.Config["restricted"] == "true" && lists(p) }
+		return isOfTeam && founder == d.name && !slices.ContainsFunc(d.others, isRenamed)
+	}
+	isFounder := func(p api.Project) bool { return p.Name == founder && lists(p) }
+	return isOfTeam && (founder == d.name || lists(*d.project) && !slices.ContainsFunc(d.others, isFounder))
 }
 
 // isTeam reports whether create-team has created the project. An interrupted run may have ended before it created the network.
