@@ -44,6 +44,7 @@ func (d *Daemon) buildCluster() {
 		},
 		Membership:     d.cfg.Membership,
 		Architecture:   hardware.Architecture(),
+		CheckBootstrap: d.mesh.CheckBootstrap,
 		Keys:           d.keys,
 		RegenerateKey:  d.renewer.Regenerate,
 		SettleKey:      d.renewer.SettleRejoin,

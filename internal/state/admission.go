@@ -157,7 +157,10 @@ func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {
 	tx.succeedAwaited(m, b)
 	m.State, m.JoinedAt, m.JoinDeadline = MemberActive, tx.now, time.Time{}
 	m.Offline, m.Since, m.Reason = false, tx.now, ""
-	m.MeshPending = tx.has(FeatureDefaultMesh) && tx.view().HasMesh() && m.MeshInvited == ""
+	m.MeshPending = tx.has(FeatureDefaultMesh) && tx.view().HasMesh()
+	if m.MeshInvited != "" && (m.Witness || len(tx.view().Overlays()) == 0) { // the join has tested its links, and its firewall has no overlay to pass
+		m.MeshPending = false
+	}
 	memberTable.put(tx, m)
 	if !m.Witness {
 		if err := tx.joinEntities(m.ID, b.Entities); err != nil {

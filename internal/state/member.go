@@ -103,7 +103,7 @@ type Member struct {
 	// a mesh. The member keeps it, so that the connections of its join continue. Command version 5 introduced both.
 	MeshKeys    MeshKeys `json:"mesh_keys,omitzero"`
 	MeshInvited string   `json:"mesh_invited,omitempty"`
-	// MeshPending is set from a member's entry into the mesh without a test of its links until they work. Command version 6
+	// MeshPending is set from a member's entry into the mesh until it has tested its links and its firewall. Command version 6
 	// introduced it.
 	MeshPending bool `json:"mesh_pending,omitempty"`
 }

@@ -302,7 +302,7 @@ var meshCommands = []command{declare(KindMeshReport, FeatureMesh, applyMeshRepor
 // are gone.
 type MeshReport struct {
 	Keys map[string]MeshKeys `json:"keys"`
-	// Reached has, for pending members in Keys, the IDs of the members that have answered them in the mesh.
+	// Reached has, for pending members, the IDs of the members that have answered them in the mesh.
 	Reached map[string][]string `json:"reached,omitempty"`
 }
 
@@ -322,10 +322,14 @@ func applyMeshReport(tx *transaction, b *MeshReport) (any, error) {
 		}
 		m = m.Clone()
 		m.MeshKeys = keys
-		if reached, isReported := b.Reached[id]; isReported && tx.view().IsLinked(id, reached) {
-			m.MeshPending = false
-		}
 		memberTable.put(tx, m)
+	}
+	for _, id := range slices.Sorted(maps.Keys(b.Reached)) {
+		if m, ok := tx.view().Member(id); ok && tx.view().IsLinked(id, b.Reached[id]) {
+			m = m.Clone()
+			m.MeshPending = false
+			memberTable.put(tx, m)
+		}
 	}
 	tx.refreshMeshContacts()
 	return nil, nil

@@ -47,14 +47,22 @@ func (v *View) hasClearTunnels(e *Entity) bool {
 	return !slices.ContainsFunc(o.memberIDs(), func(id string) bool { return prefix.Contains(o.Tunnels[id].Addr()) })
 }
 
-// MeshObstacles returns the keys of an overlay and its NICs that the mesh could not honor.
-func (v *View) MeshObstacles(e *Entity) (obstacles []api.Error) {
+// MeshPayload returns the largest MTU that a network can have as an overlay on the mesh.
+func (v *View) MeshPayload(e *Entity) int {
 	payload := MeshMTU(0) - vxlanOverhead6
 	if o, ok := v.Overlay(e.ID); ok {
 		for _, id := range o.memberIDs() {
-			payload = min(payload, MeshMTU(o.Tunnels[id].MTU)-vxlanOverhead6)
+			if t := o.Tunnels[id]; !v.MeshPrefix().Contains(t.Addr()) {
+				payload = min(payload, MeshMTU(t.MTU)-vxlanOverhead6)
+			}
 		}
 	}
+	return payload
+}
+
+// MeshObstacles returns the keys of an overlay and its NICs that the mesh could not honor.
+func (v *View) MeshObstacles(e *Entity) (obstacles []api.Error) {
+	payload := v.MeshPayload(e)
 	exceeds := func(value string) bool {
 		mtu, _ := strconv.Atoi(value) // it is valid or unset
 		return mtu > payload
@@ -88,11 +96,11 @@ func (v *View) AllMeshObstacles() (obstacles []api.Error) {
 	return obstacles
 }
 
-// enableMeshForFirstOverlay sets cluster.mesh if the command forms a cluster with an overlay, or imports or recovers the first one. A
-// request for an overlay has tried and enabled the mesh before. Except in a recovery, a setting that the mesh could not honor rejects
-// the command.
+// enableMeshForFirstOverlay sets cluster.mesh if the command imports or recovers the first overlay, or lets the packets of one leave
+// their host for the first time. A request for an overlay has tried and enabled the mesh before. Except in a recovery, a setting that
+// the mesh could not honor rejects the command.
 func (tx *transaction) enableMeshForFirstOverlay() error {
-	if !tx.has(FeatureDefaultMesh) || len(tx.changed) == 0 && tx.cmd.Kind != KindClusterEnable {
+	if !tx.has(FeatureDefaultMesh) || len(tx.changed) == 0 && tx.topics&topicMembers == 0 {
 		return nil
 	}
 	view := tx.view()
@@ -100,9 +108,11 @@ func (tx *transaction) enableMeshForFirstOverlay() error {
 		e, _ := view.Entity(id)
 		return asOverlay(e) != nil
 	}
-	isDue := tx.cmd.Kind == KindClusterEnable
+	var isDue bool
 	if len(view.Overlays()) == 0 {
 		isDue = slices.ContainsFunc(tx.changed, isOverlay)
+	} else if _, wasSet := configTable.get(tx.before, primary, MeshEnabled); !wasSet {
+		isDue = (&View{txn: tx.before}).AllowsClearText()
 	}
 	if !isDue || !view.LacksMesh() {
 		return nil
@@ -164,8 +174,8 @@ func (v *View) CheckLinked(member, project string, devices map[string]map[string
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		if e := asOverlay(bridgeOf(v.txn, project, devices[name])); e != nil && v.UsesMesh(e) {
-			return api.Errorf(api.Unavailable, "Member %q cannot use overlay %q until its UDP port %d carries the mesh",
-				m.Name, e.Name, m.MeshPeer().UDPPort()).WithHint("open that port in the firewalls; incus cluster doctor names any other cause")
+			return api.Errorf(api.Unavailable, "Member %q cannot use overlay %q until its links in the mesh work", m.Name, e.Name).
+				WithHint("they need WireGuard and UDP port %d on all members; incus cluster doctor names the cause", m.MeshPeer().UDPPort())
 		}
 	}
 	return nil

@@ -84,8 +84,7 @@ func TestOverlayThatNobodyHasTriedEnablesTheMesh(t *testing.T) {
 	w.joinOverlay("3")
 	requirePending := func(want string, member string, reached ...string) {
 		t.Helper()
-		keys := map[string]MeshKeys{member: {Key: w.meshKey(member)}}
-		w.must(KindMeshReport, MeshReport{Keys: keys, Reached: map[string][]string{member: reached}})
+		w.must(KindMeshReport, MeshReport{Reached: map[string][]string{member: reached}})
 		var pending []string
 		for _, m := range w.s.View().Members() {
 			if m.MeshPending {
@@ -101,6 +100,18 @@ func TestOverlayThatNobodyHasTriedEnablesTheMesh(t *testing.T) {
 	requirePending("id3", "id2", "id1")
 	requirePending("id3", "id3", "id1") // it has not seen that id2 is due by now
 	requirePending("", "id3", "id1", "id2")
+}
+
+func TestOverlayOnOneHostGetsTheMeshWithAnotherAddress(t *testing.T) {
+	w := newCluster(t)
+	w.must(KindMemberAddress, MemberAddress{ID: "id1", Address: "127.0.0.1:8443"})
+	w.createBridge("bridge.mode=overlay", "ipv4.address=10.0.0.1/24")
+	for _, address := range []string{"127.0.0.2:8443", "192.0.2.1:8443"} {
+		w.must(KindMemberAddress, MemberAddress{ID: "id1", Address: address})
+		if hasMesh := w.s.View().HasMesh(); hasMesh == strings.HasPrefix(address, "127.") {
+			t.Errorf("at %s, the mesh is enabled: %t", address, hasMesh)
+		}
+	}
 }
 
 func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
@@ -121,7 +132,7 @@ func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
 		Name: "node4", Number: m.Number, Address: m.Address, Endpoint: "203.0.113.7",
 		Key: invited.PublicKey, NextKey: admit.MeshKey, Invited: invited.Address.String(),
 	}
-	if got := m.MeshPeer(); got != want || m.MeshPending {
+	if got := m.MeshPeer(); got != want || !m.MeshPending {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	own := MeshAddress(prefix, m.Number)

@@ -116,7 +116,7 @@ func TestClusterIsFormedByHand(t *testing.T) {
 	if got := hosts[1].members(); got != "server1 server2" {
 		t.Errorf("the members are %s", got)
 	}
-	hosts[1].await("bridge fdb", "dst "+hosts[0].address)
+	hosts[1].await("bridge fdb", "dst fd") // in the mesh
 }
 
 func TestFormAcceptsAnswersThatEndBeforeTheOverlayQuestion(t *testing.T) {

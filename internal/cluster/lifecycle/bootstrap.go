@@ -25,6 +25,9 @@ func (l *Lifecycle) Bootstrap(ctx context.Context, name string, requestor *api.E
 	if err != nil {
 		return err
 	}
+	if err := l.cfg.CheckBootstrap(ctx, address); err != nil {
+		return err
+	}
 	undo, err := l.cfg.SetLocalConfig(map[string]string{config.ClusterAddress: address})
 	if err != nil {
 		return err

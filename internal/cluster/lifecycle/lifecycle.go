@@ -36,6 +36,9 @@ type Config struct {
 	// Architecture is that of this host, such as "x86_64".
 	Architecture string
 
+	// CheckBootstrap is mesh.Service.CheckBootstrap.
+	CheckBootstrap func(ctx context.Context, address string) error
+
 	Keys *identity.Keys
 	// RegenerateKey gives a standalone or returning server a new key pair. It is called with joins blocked.
 	RegenerateKey func(ctx context.Context) error

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -12,13 +13,9 @@ import (
 	"incusd/internal/state"
 )
 
-const (
-	// After an attempt to encrypt the overlays of an upgraded cluster, the leader waits for firstRetry, and then twice as long each
-	// time, up to lastRetry.
-	firstRetry, lastRetry = 15 * time.Second, 10 * time.Minute
-
-	clearTextHint = "; or, to send the overlays' traffic in clear text, set " + state.MeshEnabled + "=false"
-)
+// After an attempt to encrypt the overlays of an upgraded cluster, the leader waits for firstRetry, and then twice as long each time,
+// up to lastRetry.
+const firstRetry, lastRetry = 15 * time.Second, 10 * time.Minute
 
 // Require enables the mesh for a new overlay, unless the cluster has one or needs none. It fails with all obstacles, and has then
 // changed nothing. undo disables that mesh again if no overlay has come of the request.
@@ -30,14 +27,31 @@ func (s *Service) Require(ctx context.Context, view *state.View) (undo func(), e
 		return nil, errTooOld()
 	}
 	if err := s.enable(ctx, view); err != nil {
-		problem := api.AsError(err)
-		return nil, problem.WithHint("%s", problem.Hint+clearTextHint)
+		return nil, withClearTextHint(err)
 	}
 	return func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 		defer cancel()
 		_ = s.setKey(ctx, "", func(now *state.View) bool { return now.HasMesh() && len(now.Overlays()) == 0 }) // an unused mesh does no harm
 	}, nil
+}
+
+// CheckBootstrap fails if a cluster that this server forms at an address would enable the mesh for its overlays, and the host cannot.
+func (s *Service) CheckBootstrap(ctx context.Context, address string) error {
+	view := s.cfg.Store.Local().View
+	at, _ := netip.ParseAddrPort(address)
+	if view.Config()[state.MeshEnabled] != "" || view.Cluster().Enabled || len(view.Overlays()) == 0 || at.Addr().IsLoopback() {
+		return nil
+	}
+	return withClearTextHint(s.prepareMesh(ctx, view, false))
+}
+
+func withClearTextHint(err error) error {
+	if err == nil {
+		return nil
+	}
+	problem := api.AsError(err)
+	return problem.WithHint("%s; or, to send the overlays' traffic in clear text, set %s=false", problem.Hint, state.MeshEnabled)
 }
 
 // Lead encrypts the overlays that are older than that default, as soon as nothing would suffer. It returns when ctx ends.

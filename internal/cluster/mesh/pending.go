@@ -52,7 +52,7 @@ func (s *Service) confirmLinks(ctx context.Context, view *state.View) {
 	}
 	s.block.Store(nil)
 	s.markUp(collect.Map(answering, (*state.Member).MeshPeer))
-	s.report(ctx, state.MeshReport{Keys: map[string]state.MeshKeys{self.ID: self.MeshKeys}, Reached: map[string][]string{self.ID: reached}})
+	s.report(ctx, state.MeshReport{Reached: map[string][]string{self.ID: reached}})
 }
 
 // AwaitLinks blocks for pathTimeout at most while this new member is pending. Its error says what the links need.

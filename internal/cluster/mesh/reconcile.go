@@ -70,7 +70,7 @@ func (s *Service) follow(view *state.View, id string) {
 			s.departed[member] = departure{s.record.Directory.layoutFor(member).self, address, time.Now().Add(departureTime)}
 		}
 	}
-	if self, ok := view.Member(id); ok && self.MeshPending && s.record.Member != id {
+	if self, ok := view.Member(id); ok && self.MeshPending && self.MeshInvited == "" && s.record.Member != id {
 		s.record = record{} // the keys of a former cluster, or of the member that this server is a copy of
 	}
 	s.record.Member, s.record.Directory = id, next

@@ -91,11 +91,11 @@ func TestMemberWithoutLinksGetsNothingOnAnOverlay(t *testing.T) {
 			fixture.Must(t, create("", post))
 			fixture.Must(t, fixture.CheckEqual(fixture.InstanceLocation(t, first, name), first.Host))
 		}
-		fixture.RequireMentions(t, create(onSecond, fixture.InstanceOnOverlay("c")), "UDP port 8443")
-		fixture.RequireMentions(t, move(), "UDP port 8443")
+		fixture.RequireMentions(t, create(onSecond, fixture.InstanceOnOverlay("c")), "links in the mesh")
+		fixture.RequireMentions(t, move(), "links in the mesh")
 		fixture.Must(t, create(onSecond, fixture.EmptyInstance("plain")))
 		nic := map[string]any{"devices": map[string]any{"eth0": map[string]string{"type": "nic", "network": "net0"}}}
-		fixture.RequireMentions(t, first.Do(c.Context(), "PATCH", "/1.0/instances/plain", nic, nil), "UDP port 8443")
+		fixture.RequireMentions(t, first.Do(c.Context(), "PATCH", "/1.0/instances/plain", nic, nil), "links in the mesh")
 
 		replicated := map[string]any{"config": map[string]string{state.ReplicationInterval: "1m"}}
 		fixture.Must(t, first.Do(c.Context(), "PATCH", "/1.0/instances/b", replicated, nil))
@@ -169,14 +169,18 @@ func TestBootstrapRefusesAnOverlayThatDoesNotFitTheMesh(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := clustertest.New(t, 0)
 		s := c.AddServer()
-		installWireGuard(api.MeshKernel, s)
 		fixture.Must(t, createOverlay(s, "net0", "10.7.0.1/24"))
 		fixture.Must(t, setNetwork(s, "net0", "bridge.mtu", "1450"))
 		fixture.Must(t, fixture.SetConfig(s, "core.https_address", s.Address()))
-		err := s.Run(c.Context(), "PUT", "/1.0/cluster", api.ClusterPut{Cluster: api.Cluster{ServerName: s.Host, Enabled: true}})
-		fixture.RequireMentions(t, err, "bridge.mtu of network net0 exceeds 1350")
+		bootstrap := func() error {
+			return s.Run(c.Context(), "PUT", "/1.0/cluster", api.ClusterPut{Cluster: api.Cluster{ServerName: s.Host, Enabled: true}})
+		}
+		fixture.RequireMentions(t, bootstrap(), "no WireGuard")
+		installWireGuard(api.MeshKernel, s)
+		fixture.RequireMentions(t, bootstrap(), "bridge.mtu of network net0 exceeds 1350")
 		fixture.Must(t, setNetwork(s, "net0", "bridge.mtu", ""))
 		s.MustBootstrap()
 		fixture.Must(t, checkMesh(s, true)())
+		fixture.RequireMentions(t, setNetwork(s, "net0", "bridge.mtu", "1450"), "up to 1350 bytes")
 	})
 }

@@ -43,8 +43,11 @@ func (d *diagnosis) meshMembers() {
 	for _, m := range d.reported() {
 		end := m.mesh()
 		if end.Problem != "" {
-			d.add(api.SeverityError, MeshProblem, []string{m.Name}, fmt.Sprintf("The mesh is not as configured on %s: %s", m.Name, end.Problem),
-				fmt.Sprintf("fix the cause on %s; its log has the details (journalctl -u incus)", m.Name))
+			next := fmt.Sprintf("fix the cause on %s; its log has the details (journalctl -u incus)", m.Name)
+			if !carriesOverlay {
+				next += ". No overlay needs the mesh: `incus config unset cluster.mesh` turns it off"
+			}
+			d.add(api.SeverityError, MeshProblem, []string{m.Name}, fmt.Sprintf("The mesh is not as configured on %s: %s", m.Name, end.Problem), next)
 		}
 		if end.Rotation != "" {
 			d.add(api.SeverityNotice, MeshRotation, []string{m.Name},

@@ -44,7 +44,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 	row := state.Entity{Kind: state.EntityNetwork, Project: owner, Name: post.Name, Type: post.Type, Description: post.Description, Config: config}
 	create := func() error { return s.create(ctx, view, row, target, by) }
 	if target == "" && row.IsOverlay() && isNew(view, owner, post.Name) {
-		return s.machine.cfg.Tunnels.Admit(ctx, view.View, owner, post.Name, create)
+		return s.machine.cfg.Tunnels.Admit(ctx, view.View, owner, post.Name, config["bridge.mtu"], create)
 	}
 	return create()
 }
@@ -127,7 +127,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 		if err != nil {
 			return err
 		}
-		return s.machine.cfg.Tunnels.Admit(ctx, view.View, row.Project, row.Name, func() (err error) {
+		return s.machine.cfg.Tunnels.Admit(ctx, view.View, row.Project, row.Name, config["bridge.mtu"], func() (err error) {
 			if body.Leases, err = leasesToKeep(view, row, leases(view)); err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"incusd/api"
 	"incusd/internal/resolve"
@@ -84,8 +85,8 @@ func (p *Planner) suggestion(s source) string {
 }
 
 // Admit checks that the members can connect a new overlay, enables the mesh for it, and then calls create. The network may be
-// pending, or a standard bridge.
-func (p *Planner) Admit(ctx context.Context, view *state.View, project, name string, create func() error) error {
+// pending, or a standard bridge. mtu is its bridge.mtu.
+func (p *Planner) Admit(ctx context.Context, view *state.View, project, name, mtu string, create func() error) error {
 	e, exists := view.Network(project, name)
 	if !exists || e.Deleting {
 		e = &state.Entity{}
@@ -99,6 +100,9 @@ func (p *Planner) Admit(ctx context.Context, view *state.View, project, name str
 	if slices.ContainsFunc(view.Hosts(), func(m *state.Member) bool { return e.Members[m.ID].Config["overlay.address"] != "" }) {
 		return errPinned()
 	}
+	if err := checkMTU(view, e, mtu); err != nil {
+		return err
+	}
 	undo, err := p.RequireMesh(ctx, view)
 	if err != nil {
 		return err
@@ -109,10 +113,24 @@ func (p *Planner) Admit(ctx context.Context, view *state.View, project, name str
 	return err
 }
 
-// CheckChange rejects a new overlay.address for a network that runs over the mesh.
+// CheckChange rejects a new overlay.address, or too large an MTU, for a network that runs over the mesh.
 func CheckChange(view *state.View, e *state.Entity, before, after map[string]string) error {
-	if address := after["overlay.address"]; address != "" && address != before["overlay.address"] && e.IsOverlay() && view.UsesMesh(e) {
+	isNew := func(key string) bool { return after[key] != "" && after[key] != before[key] }
+	switch {
+	case !e.IsOverlay() || after["bridge.mode"] == "standard" || !view.UsesMesh(e):
+		return nil
+	case isNew("overlay.address"):
 		return errPinned()
+	case isNew("bridge.mtu"):
+		return checkMTU(view, e, after["bridge.mtu"])
+	}
+	return nil
+}
+
+func checkMTU(view *state.View, e *state.Entity, value string) error {
+	if mtu, _ := strconv.Atoi(value); mtu > view.MeshPayload(e) {
+		return api.Errorf(api.ConfigInvalid, "The mesh carries an overlay's packets of up to %d bytes, not %d", view.MeshPayload(e), mtu).
+			WithHint("omit bridge.mtu; or, to send the overlays' traffic in clear text, set %s=false", state.MeshEnabled)
 	}
 	return nil
 }
