@@ -451,3 +451,58 @@ func TestRestoreKeepsTheExclusionOfAHostPath(t *testing.T) {
 		}
 	})
 }
+
+// refreshFrom refreshes an instance with the devices of its source.
+func (c groupFixture) refreshFrom(source, name string) error {
+	post := copyOf(name)
+	post.Source.Source, post.Source.Refresh = source, true
+	post.Devices = state.APIDevices(fixture.InstanceRow(c.Owner, source).Devices)
+	return c.Run("POST", "", post)
+}
+
+// addVolume creates a volume, and attaches it as the disk of the same name.
+func (c groupFixture) addVolume(instance, volume, path string) {
+	fixture.Must(c.T, c.Owner.Do(c.Context(), "POST", fixture.CustomVolumes, api.StorageVolumesPost{Name: volume}, nil))
+	disk := diskOf(volume)
+	disk["path"] = path
+	c.setDevice(instance, volume, disk)
+}
+
+func TestRefreshOverwritesNoVolumeThatOnlyHasTheNameOfACopy(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		c.MustRun("POST", "", copyOf("test"))
+		c.addVolume("test", "test-cache", "/own")
+		fixture.Must(t, os.WriteFile(volumeFile(c.Owner, "test-cache"), []byte("own"), 0o600))
+		c.addVolume("c1", "cache", "/cache")
+		fixture.RequireMentions(t, c.refreshFrom("c1", "test"), `"test-cache"`, "exists already")
+		wantContent(t, c.Owner, "test-cache", "own")
+
+		saved := copyOfData(false)
+		saved.Name, saved.Source["name"] = "saved", "test-data"
+		fixture.Must(t, c.Owner.Run(c.Context(), "POST", fixture.CustomVolumes, saved))
+		var volume api.StorageVolume
+		fixture.Must(t, c.Owner.Do(c.Context(), "GET", fixture.CustomVolumes+"/saved", nil, &volume))
+		if origin := volume.Config["volatile.copied_from"]; origin != "" {
+			t.Errorf("a copy of the volume has inherited the origin %s", origin)
+		}
+	})
+}
+
+func TestRefreshFindsItsVolumesAfterARenameAndInReverse(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		fixture.Must(t, c.power("c1", "stop"))
+		c.MustRun("POST", "", copyOf("test"))
+		c.MustRun("POST", "/test", api.InstancePost{Name: "stage"})
+		c.write("now")
+		fixture.Must(t, c.refreshFrom("c1", "stage"))
+		c.requireSource("stage", "data", "test-data")
+		wantContent(t, c.Owner, "test-data", "now")
+
+		c.write("later")
+		fixture.Must(t, c.refreshFrom("stage", "c1"))
+		c.requireSource("c1", "data", "data")
+		wantContent(t, c.Owner, "data", "now")
+	})
+}

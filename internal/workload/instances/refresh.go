@@ -64,7 +64,7 @@ func (s *Service) refreshWithVolumes(
 		return err
 	}
 	own, missing := refreshedDisks(ctx, view, source, i, post)
-	shared := slices.Clone(options.SharedDisks)
+	shared := slices.Concat(options.SharedDisks, missing)
 	for name, device := range post.Devices {
 		if !namesSameVolume(device, source.Devices[name]) {
 			shared = append(shared, name)

@@ -32,7 +32,7 @@ func refreshedSettings(view *state.View, i *state.Instance, q api.InstancePut, s
 		next.Devices = refreshedDevices(view, i, state.RowDevices(q.Devices))
 	}
 	for name, device := range next.Devices {
-		if own, ok := ownDisk(i, name, device); ok && !slices.Contains(shared, name) {
+		if own, ok := ownDisk(view, i, name, device); ok && !slices.Contains(shared, name) {
 			next.Devices[name] = state.WithVolume(device, own["pool"], volumeName(own))
 		}
 	}
@@ -93,7 +93,7 @@ func interpretUpdate(view *state.View, i *state.Instance, put api.InstancePut) (
 	next := i.Clone()
 	next.Devices = storedDevices(put.Devices)
 	maps.DeleteFunc(next.Devices, func(name string, device map[string]string) bool {
-		_, hasOwn := ownDisk(i, name, device)
+		_, hasOwn := ownDisk(view, i, name, device)
 		return !isFromSource && !(hasOwn && state.IsVolumeDevice(i.Devices[name]))
 	})
 	if disk, err := checkOwnVolumes(view, i, next, nil); err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/lock"
 	"incusd/internal/server/operations"
@@ -15,21 +16,39 @@ import (
 	"incusd/internal/workload/transferconn"
 )
 
-// ownDisk returns a disk through which i mounts its copy of the volume that a device names. There is none if the disk of that name
-// mounts the volume itself.
-func ownDisk(i *state.Instance, name string, device map[string]string) (own map[string]string, ok bool) {
-	if !state.IsVolumeDevice(device) || namesSameVolume(i.Devices[name], device) {
-		return nil, false
-	}
+// counterpart returns a disk through which i mounts a copy of one of some volumes, or its original. It prefers the disk of that name.
+// Only originKey proves that relation: an unrelated volume may be named COPY-VOLUME too.
+func counterpart(view *state.View, i *state.Instance, name string, volumes ...*state.Entity) (disk map[string]string, ok bool) {
 	for _, other := range append([]string{name}, slices.Sorted(maps.Keys(i.Devices))...) {
-		if own := i.Devices[other]; state.IsVolumeDevice(own) && volumeName(own) == api.VolumeOfCopy(i.Name, volumeName(device)) {
-			return own, true
+		if !state.IsVolumeDevice(i.Devices[other]) {
+			continue
+		}
+		own, err := view.VolumeFor(i, i.Devices[other])
+		isRelated := func(v *state.Entity) bool { return own.Config[originKey] == v.ID || v.Config[originKey] == own.ID }
+		if err == nil && slices.ContainsFunc(volumes, isRelated) {
+			return i.Devices[other], true
 		}
 	}
 	return nil, false
 }
 
-// refreshedDisks returns the disks of a source whose volumes a refresh transfers: own has those of which i mounts a copy, and missing
+// ownDisk returns the disk whose volume i keeps if a refresh requests a device. There is none if the disk of that name mounts the requested
+// volume itself. The device may be from any member, project or cluster, so the result is no proof that a volume may be overwritten.
+func ownDisk(view *state.View, i *state.Instance, name string, device map[string]string) (own map[string]string, ok bool) {
+	if !state.IsVolumeDevice(device) || namesSameVolume(i.Devices[name], device) {
+		return nil, false
+	}
+	namesakes := collect.Filter(view.Entities(state.EntityVolume), func(v *state.Entity) bool {
+		return v.Pool == device["pool"] && v.Name == volumeName(device)
+	})
+	if own, ok := counterpart(view, i, name, namesakes...); ok {
+		return own, true
+	}
+	own = i.Devices[name]
+	return own, state.IsVolumeDevice(own) && volumeName(own) == api.VolumeOfCopy(i.Name, volumeName(device))
+}
+
+// refreshedDisks returns the disks of a source whose volumes a refresh transfers: own has those for which i has a counterpart, and missing
 // those for which it has none. A disk is left out if the request shares it, removes it or gives it another volume, and if i shares the
 // volume already. refreshedDisks warns if i keeps another volume in the place of one that is left out.
 func refreshedDisks(ctx context.Context, view *state.View, source, i *state.Instance, post api.InstancesPost) (own, missing []string) {
@@ -41,7 +60,10 @@ func refreshedDisks(ctx context.Context, view *state.View, source, i *state.Inst
 		if !state.IsVolumeDevice(original) || !state.IsVolumeDevice(requested) {
 			continue
 		}
-		_, hasOwn := ownDisk(i, name, original)
+		hasOwn := false
+		if from, err := view.VolumeFor(source, original); err == nil && !namesSameVolume(i.Devices[name], original) {
+			_, hasOwn = counterpart(view, i, name, from)
+		}
 		isChosen := slices.Contains(post.Source.SharedDisks, name) || post.Devices != nil && !namesSameVolume(requested, original)
 		volume, err := view.VolumeFor(i, requested)
 		isAttached := namesSameVolume(i.Devices[name], requested) || err == nil && view.Writes(i, volume)
@@ -123,7 +145,7 @@ func refreshedPair(view *state.View, source, i *state.Instance, disk string) (fr
 	if from, err = view.VolumeFor(source, source.Devices[disk]); err != nil {
 		return nil, nil, err
 	}
-	own, _ := ownDisk(i, disk, source.Devices[disk])
+	own, _ := counterpart(view, i, disk, from)
 	if to, err = view.VolumeFor(i, own); err != nil {
 		return nil, nil, err
 	}

@@ -64,7 +64,7 @@ func checkSource(view *state.View, from Source, contentType string) error {
 }
 
 // settingsOfCopy returns the requested settings, or else the source's. Clients repeat the source's keys, so those that
-// belong to another driver are dropped.
+// belong to another driver are dropped, and so are the volatile ones, which describe the source.
 func settingsOfCopy(from Source, driver string, put api.StorageVolumePut) api.StorageVolumePut {
 	config, description := from.Volume.Config, from.Volume.Description
 	if from.Snapshot != nil {
@@ -75,7 +75,9 @@ func settingsOfCopy(from Source, driver string, put api.StorageVolumePut) api.St
 	}
 	portable := storage.PortableConfig(driver, from.Volume.Type, put.Config)
 	put.Config = maps.Clone(put.Config)
-	maps.DeleteFunc(put.Config, func(key, value string) bool { return value == config[key] && portable[key] == "" })
+	maps.DeleteFunc(put.Config, func(key, value string) bool {
+		return value == config[key] && (portable[key] == "" || state.IsVolatile(key))
+	})
 	return put
 }
 
