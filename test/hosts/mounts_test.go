@@ -60,7 +60,7 @@ func TestRebuildHidesNoFilesOfTheImage(t *testing.T) {
 	h.incus("image", "import", next, "--alias", "next")
 	h.sh(`incus launch tiny c --volume a:/srv/a --volume b:/srv/b:ro --volume outer:/srv/outer --volume inner:/srv/outer/x/inner
 		incus exec c -- busybox chown 70:70 /srv/a`, "")
-	h.sh("incus rebuild --force next c 2>&1", `"b" hides the image's files in "/srv/b"`)
+	h.sh("incus rebuild --force next c 2>&1", `"b" hides the new files in "/srv/b"`)
 	h.sh("incus file pull c/srv/a/file -; incus exec c -- busybox stat -c %u /srv/a", "^new\n70$")
 	h.sh("incus file pull c/srv/outer/file c/srv/outer/x/inner/file -", "^new\nnew$")
 

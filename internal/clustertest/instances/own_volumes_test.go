@@ -506,3 +506,20 @@ func TestRefreshFindsItsVolumesAfterARenameAndInReverse(t *testing.T) {
 		wantContent(t, c.Owner, "data", "now")
 	})
 }
+
+func TestRefreshRevivesNoFilesFromBeneathTheDisksOfItsSource(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		fixture.Must(t, c.power("c1", "stop"))
+		dir := filepath.Join(filepath.Dir(c.files()[0]), "spool")
+		fixture.Must(t, errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(filepath.Join(dir, "file"), []byte("job"), 0o600)))
+		c.MustRun("POST", "", copyOf("test"))
+		c.addVolume("c1", "spool", "/spool")
+		fixture.Must(t, os.Remove(volumeFile(c.Owner, "spool")))
+		fixture.Must(t, c.refreshFrom("c1", "test"))
+		c.requireSource("test", "spool", "test-spool")
+		if _, err := os.Stat(volumeFile(c.Owner, "test-spool")); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the deleted file is back: %v", err)
+		}
+	})
+}

@@ -142,7 +142,7 @@ func refuseCover(_ context.Context, c diskChange, v cover) error { return c.errH
 
 // warnOfCover is for new files beneath existing disks, where there is no disk to refuse.
 func warnOfCover(ctx context.Context, _ diskChange, v cover) error {
-	const format = "the empty volume %+q hides the image's files in %+q, because %s"
+	const format = "the volume %+q hides the new files in %+q, because %s"
 	operations.FromContext(ctx).Notify(api.OperationWarning, fmt.Sprintf(format, v.source.volume.Name, v.point, v.obstacle))
 	return nil
 }
@@ -213,10 +213,12 @@ func (h *host) prepareInitialDisks(ctx context.Context, i *state.Instance, had m
 }
 
 // prepareNewDisks prepares the disks that an update adds. It closes the file sessions of a stopped container, which would keep
-// writing beneath those disks, and delays new ones until admit is called.
-func (r *runner) prepareNewDisks(ctx context.Context, view *state.View, i, next *state.Instance) (admit func(), err error) {
-	c := diskChange{host: r.host, view: view, instance: next}
-	_, c.had = view.Expand(i)
+// writing beneath those disks, and delays new ones until admit is called. had are the expanded devices that belong to the files of the
+// root volume: those of i or, in a refresh, those of its source.
+func (r *runner) prepareNewDisks(
+	ctx context.Context, view *state.View, i, next *state.Instance, had map[string]map[string]string,
+) (admit func(), err error) {
+	c := diskChange{host: r.host, view: view, instance: next, had: had}
 	_, c.has = view.Expand(next)
 	if len(c.newDisks()) == 0 {
 		return func() {}, nil
@@ -234,7 +236,14 @@ func (r *runner) prepareNewDisks(ctx context.Context, view *state.View, i, next 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(r.op.forced, cancel)()
-	if err := c.carryOver(ctx, false, refuseCover); err != nil {
+	_, current := view.Expand(i)
+	policy := func(ctx context.Context, c diskChange, v cover) error {
+		if mountPoint(current[v.device]) == v.point { // a refresh has put files beneath a disk that only the copy has
+			return warnOfCover(ctx, c, v)
+		}
+		return refuseCover(ctx, c, v)
+	}
+	if err := c.carryOver(ctx, false, policy); err != nil {
 		admit()
 		return nil, err
 	}

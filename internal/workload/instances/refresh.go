@@ -27,6 +27,8 @@ type Origin struct {
 	// Image is the fingerprint of its image in this cluster, if any. Of Config, the keys that describe the image are copied.
 	Image  string
 	Config map[string]string
+	// Devices are the source's expanded devices. Its root volume may have outdated files beneath their mount points.
+	Devices map[string]map[string]string
 	// Snapshots are the source's, oldest first. The options are those of snapshots.PlanRefresh.
 	Snapshots                      []*state.Snapshot
 	WithoutSnapshots, ExcludeOlder bool
@@ -101,6 +103,7 @@ func (s *Service) refreshWithVolumes(
 			return from.copyTo(ctx, slices.Concat([]storage.Target{root}, volumes.targets, created), progress.Under(progressCopy))
 		},
 	}
+	_, origin.Devices = from.view.Expand(from.row)
 	if err := finish(r.refreshFrom(writing, origin, by)); err != nil {
 		return err
 	}

@@ -64,7 +64,7 @@ func (r *runner) applyRefreshedSettings(ctx context.Context, from Origin, by *ap
 		return err
 	}
 	put := refreshedSettings(view, i, from.Settings, from.SharedDisks)
-	if err := r.applyUpdate(ctx, view, i, put, by); err != nil {
+	if err := r.applyUpdate(ctx, view, i, put, from.Devices, by); err != nil {
 		return fmt.Errorf("the copy has the new files, but its former settings: %w", err)
 	}
 	next := i.Clone()

@@ -66,12 +66,16 @@ func (r *runner) update(ctx context.Context, edit Edit, by *api.EventRequestor) 
 	if put, err = interpretUpdate(view, i, put); err != nil {
 		return err
 	}
-	return r.applyUpdate(ctx, view, i, put, by)
+	_, devices := view.Expand(i)
+	return r.applyUpdate(ctx, view, i, put, devices, by)
 }
 
 // applyUpdate changes the container first and the row last, because only the container can tell whether the change is possible.
-// After a crash in between, the reconciler returns the container to its row.
-func (r *runner) applyUpdate(ctx context.Context, view *state.View, i *state.Instance, put api.InstancePut, by *api.EventRequestor) error {
+// After a crash in between, the reconciler returns the container to its row. rootDevices is the argument had of prepareNewDisks.
+func (r *runner) applyUpdate(
+	ctx context.Context, view *state.View, i *state.Instance, put api.InstancePut, rootDevices map[string]map[string]string,
+	by *api.EventRequestor,
+) error {
 	if err := schema.CheckMemoryLimit(i.Config, put.Config); err != nil {
 		return err
 	}
@@ -87,7 +91,7 @@ func (r *runner) applyUpdate(ctx context.Context, view *state.View, i *state.Ins
 	if err != nil {
 		return err
 	}
-	admit, err := r.prepareNewDisks(ctx, view, i, next)
+	admit, err := r.prepareNewDisks(ctx, view, i, next, rootDevices)
 	if err != nil {
 		return err
 	}

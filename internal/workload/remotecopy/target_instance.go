@@ -110,9 +110,10 @@ func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 	if err != nil {
 		return err
 	}
+	_, devices := view.Expand(&state.Instance{Project: r.project, Profiles: o.Instance.Profiles, Devices: state.RowDevices(o.Instance.Devices)})
 	return r.cfg.Instances.Refresh(ctx, r.existing.ID, instances.Origin{
 		ID: o.ID, Config: r.post.Config, Settings: r.post.InstancePut, Snapshots: o.originals(drafts),
-		SharedDisks:      r.post.Source.SharedDisks,
+		SharedDisks: r.post.Source.SharedDisks, Devices: devices,
 		WithoutSnapshots: r.post.Source.InstanceOnly, ExcludeOlder: r.post.Source.RefreshExcludeOlder,
 		Receive: func(ctx context.Context, target storage.Target) (storage.Round, error) {
 			return r.receive(ctx, session, target)
