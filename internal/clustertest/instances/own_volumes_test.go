@@ -523,3 +523,19 @@ func TestRefreshRevivesNoFilesFromBeneathTheDisksOfItsSource(t *testing.T) {
 		}
 	})
 }
+
+func TestInterruptedRefreshWithANewVolumeCanBeRepeated(t *testing.T) {
+	points := map[string]bool{instances.PointRebuilt: true, instances.PointConfigured: true}
+	atEachPoint(t, points, func(c groupFixture, trap *fixture.Trap, crash, _ bool) {
+		post := c.withSourceDevices("test")
+		post.Devices["logs"] = api.ConfigMap{"type": "none"}
+		c.MustRun("POST", "", post)
+		c.interrupt(trap, crash, func() error { return c.refreshFrom("c1", "test") })
+		c.write("now")
+		c.Eventually("the refresh succeeds", func() error { return c.refreshFrom("c1", "test") })
+		requireCopy(c.T, c.Owner, "default", "test", "now")
+
+		c.setDevice("test", "logs", api.ConfigMap{"type": "none"}) // a volume that a user has detached is no leftover
+		fixture.RequireMentions(c.T, c.refreshFrom("c1", "test"), `"test-logs"`, "exists already")
+	})
+}

@@ -107,6 +107,9 @@ func (s *Service) planVolume(
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: volume.Type}
 	post.Description, post.Config = volume.Description, state.WithoutVolatile(volume.Config)
 	collect.Put(&post.Config, originKey, volume.ID)
+	if _, isRefresh := view.Instance(i.ID); isRefresh {
+		post.Config[unattachedKey] = i.ID
+	}
 	for _, name := range disks {
 		i.Devices[name] = state.WithVolume(i.Devices[name], at.Pool, at.Name)
 	}

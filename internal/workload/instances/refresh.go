@@ -108,7 +108,10 @@ func (s *Service) refreshWithVolumes(
 		return err
 	}
 	volumes.close() // the update examines the volumes of new disks
-	return r.applyRefreshedSettings(ctx, origin, by)
+	if err := r.applyRefreshedSettings(ctx, origin, by); err != nil {
+		return err
+	}
+	return r.markAttached(ctx)
 }
 
 // planMissingVolumes is planVolumes for some disks of a refresh. It gives them the names of their new volumes in put.
@@ -117,6 +120,11 @@ func (s *Service) planMissingVolumes(
 ) ([]volumeCopy, error) {
 	if len(disks) == 0 {
 		return nil, nil
+	}
+	for _, name := range disks {
+		if err := s.deleteUnattached(ctx, i, source.Devices[name]); err != nil {
+			return nil, err
+		}
 	}
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {

@@ -3,6 +3,7 @@ package instances
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,6 +16,42 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/workload/transferconn"
 )
+
+// unattachedKey, of a custom volume that a refresh has created, has the ID of the instance until the refresh has attached the volume.
+// It tells the leftover of a failed refresh from a volume that a user has detached.
+const unattachedKey = "volatile.refresh_of"
+
+// deleteUnattached deletes the volume that a failed refresh of i has created for a disk of its source, if there is one and it is unused.
+func (h *host) deleteUnattached(ctx context.Context, i *state.Instance, disk map[string]string) error {
+	volume, err := h.cfg.Store.Local().VolumeFor(i, state.WithVolume(disk, disk["pool"], api.VolumeOfCopy(i.Name, volumeName(disk))))
+	if err != nil || volume.Config[unattachedKey] != i.ID {
+		return nil
+	}
+	if err := h.cfg.Entities.DeleteVolumeRow(ctx, volume); err != nil && !errors.Is(err, api.NotFound) && !errors.Is(err, api.InUse) {
+		return fmt.Errorf("delete the volume %q of a failed refresh: %w", volume.Name, err)
+	}
+	return nil
+}
+
+// markAttached removes unattachedKey from the volumes of the runner's instance.
+func (r *runner) markAttached(ctx context.Context) error {
+	_, i, err := r.ownedRow()
+	if err != nil {
+		return err
+	}
+	for _, disk := range i.Devices {
+		volume, err := r.cfg.Store.Local().VolumeFor(i, disk)
+		if err != nil || volume.Config[unattachedKey] == "" {
+			continue
+		}
+		update := state.EntityUpdate{ID: volume.ID, Expect: volume.Hash(), Description: volume.Description, Config: maps.Clone(volume.Config)}
+		delete(update.Config, unattachedKey)
+		if err := r.cfg.Propose(ctx, state.KindEntityUpdate, update, nil); err != nil {
+			return fmt.Errorf("record that the volume %q is attached: %w", volume.Name, err)
+		}
+	}
+	return nil
+}
 
 // counterpart returns a disk through which i mounts a copy of one of some volumes, or its original. It prefers the disk of that name.
 // Only originKey proves that relation: an unrelated volume may be named COPY-VOLUME too.
