@@ -20,7 +20,8 @@ import (
 
 // A request that mounts an empty volume at a new path never hides the files there: they are copied into the volume, or the request is
 // refused. A volume with files is attached as it is, because those are what the user asks for.
-// So is a disk that an instance has. In a rebuild, its empty volume gets the new image's files if it can.
+// So is a disk that an instance has. In a rebuild, its empty volume gets the new image's files if it can; any other volume that hides
+// some causes a warning, because its entries may be mere mount points.
 
 // A diskChange is a change of an instance's expanded devices.
 type diskChange struct {
@@ -30,7 +31,7 @@ type diskChange struct {
 	had, has map[string]map[string]string
 }
 
-// A cover is a new disk whose source is an empty directory of a volume, and whose mount point has entries.
+// A cover is a new disk whose source is a directory of a volume, and whose mount point has entries.
 type cover struct {
 	device, point string
 	source        diskSource
@@ -38,6 +39,8 @@ type cover struct {
 	obstacle string
 	// hidesFiles is false if the mount point has only empty directories, for which no request is refused.
 	hidesFiles bool
+	// isFilled is true if the source has entries, for which no request is refused either.
+	isFilled bool
 }
 
 // newDisks returns the names of the disks at paths that had none, outer ones first.
@@ -53,28 +56,33 @@ func (c diskChange) newDisks() []string {
 
 // covers examines the new disks.
 func (c diskChange) covers(ctx context.Context) (all []cover, err error) {
+	var empty []cover
 	for _, name := range c.newDisks() {
 		v := cover{device: name, point: mountPoint(c.has[name]), source: c.diskSource(c.view, c.instance, c.has[name])}
 		if v.source.volume == nil || c.view.LacksData(c.instance.ID) {
 			continue
 		}
-		content, outer, err := c.contentAt(ctx, name, all)
+		content, outer, err := c.contentAt(ctx, name, empty)
 		if err != nil {
 			return nil, fmt.Errorf("examine %s for the disk %q: %w", v.point, name, err)
 		}
 		if content <= archive.NoEntries {
 			continue
 		}
-		if isEmpty, err := v.source.isEmpty(ctx); err != nil {
+		isEmpty, err := v.source.isEmpty(ctx)
+		if err != nil {
 			return nil, fmt.Errorf("examine the source of the disk %q: %w", name, err)
-		} else if !isEmpty {
-			continue
 		}
 		v.hidesFiles = content == archive.Files
-		if v.obstacle, err = c.obstacle(v, outer, all); err != nil {
-			return nil, err
+		if isEmpty {
+			if v.obstacle, err = c.obstacle(v, outer, empty); err != nil {
+				return nil, err
+			}
+			empty, all = append(empty, v), append(all, v)
+		} else if outer == "" {
+			v.isFilled, v.obstacle = true, "it is not empty"
+			all = append(all, v)
 		}
-		all = append(all, v)
 	}
 	return all, nil
 }
@@ -138,7 +146,12 @@ func (c diskChange) errHides(v cover) *api.Error {
 // A coverPolicy decides about a cover whose files cannot be copied. An error refuses the change.
 type coverPolicy func(ctx context.Context, c diskChange, v cover) error
 
-func refuseCover(_ context.Context, c diskChange, v cover) error { return c.errHides(v) }
+func refuseCover(_ context.Context, c diskChange, v cover) error {
+	if v.isFilled {
+		return nil
+	}
+	return c.errHides(v)
+}
 
 // warnOfCover is for new files beneath existing disks, where there is no disk to refuse.
 func warnOfCover(ctx context.Context, _ diskChange, v cover) error {
@@ -283,7 +296,7 @@ func (s *Service) CheckProfileDisks(ctx context.Context, p ProfileDisks) (refusa
 			s.cfg.Log.Warn("cannot check the new disks of a profile", "instance", i.Name, "project", i.Project, "err", err)
 		}
 		for _, v := range covers {
-			if isFilledByStart := i.IsApplication() && !i.Running && v.obstacle == ""; v.hidesFiles && !isFilledByStart {
+			if isFilledByStart := i.IsApplication() && !i.Running && v.obstacle == ""; v.hidesFiles && !v.isFilled && !isFilledByStart {
 				return c.errHides(v), nil
 			}
 		}
