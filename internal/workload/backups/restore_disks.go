@@ -14,6 +14,7 @@ import (
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/instances"
 	"incusd/internal/workload/instances/adapt"
 	"incusd/internal/workload/instances/spec"
 )
@@ -188,8 +189,10 @@ func (r *instanceRestore) addNewVolume(ctx context.Context, view *raftstore.View
 	if r.existing == nil {
 		at.Pool = cmp.Or(r.post.Pool, r.lastPool(ctx, view.View, from.ID, from.Pool))
 	}
+	var config map[string]string
 	if r.post.Copy {
 		at.Name = api.VolumeOfCopy(r.archive.Instance.Name, from.Name)
+		config = map[string]string{instances.OriginKey: from.ID}
 	}
 	at = r.avoidNamesakes(ctx, view.View, from, at, r.planned)
 	r.planned = append(r.planned, at)
@@ -197,7 +200,7 @@ func (r *instanceRestore) addNewVolume(ctx context.Context, view *raftstore.View
 	_, isLost := view.LossFor(r.caller.Project, from.ID)
 	stays := !r.post.Copy && (isLost || isAfterState(view.View, r.backup))
 	volume := new(mountedVolume)
-	create, err := r.planNewVolume(ctx, view, from, at, nil, func(id string) {
+	create, err := r.planNewVolume(ctx, view, from, at, config, func(id string) {
 		volume.id = id
 		if !stays {
 			r.created = append(r.created, id)

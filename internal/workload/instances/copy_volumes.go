@@ -25,9 +25,9 @@ import (
 // The deletion of a failed or interrupted copy extends to them. No client can set the key, because the schema lacks it.
 const newVolumesKey = "volatile.new_volumes"
 
-// originKey, of a custom volume that was copied with an instance, has the ID of the original. Like other volatile keys, it is not passed on
+// OriginKey, of a custom volume that was copied with an instance, has the ID of the original. Like other volatile keys, it is not passed on
 // to exports, backups or further copies.
-const originKey = "volatile.copied_from"
+const OriginKey = "volatile.copied_from"
 
 // A volumeCopy is a validated copy of a custom volume.
 type volumeCopy struct {
@@ -106,7 +106,7 @@ func (s *Service) planVolume(
 	at := entities.VolumeAt{Pool: volume.Pool, Project: i.Project, Name: api.VolumeOfCopy(i.Name, volume.Name)}
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: volume.Type}
 	post.Description, post.Config = volume.Description, state.WithoutVolatile(volume.Config)
-	collect.Put(&post.Config, originKey, volume.ID)
+	collect.Put(&post.Config, OriginKey, volume.ID)
 	if _, isRefresh := view.Instance(i.ID); isRefresh {
 		post.Config[unattachedKey] = i.ID
 	}

@@ -54,14 +54,14 @@ func (r *runner) markAttached(ctx context.Context) error {
 }
 
 // counterpart returns a disk through which i mounts a copy of one of some volumes, or its original. It prefers the disk of that name.
-// Only originKey proves that relation: an unrelated volume may be named COPY-VOLUME too.
+// Only OriginKey proves that relation: an unrelated volume may be named COPY-VOLUME too.
 func counterpart(view *state.View, i *state.Instance, name string, volumes ...*state.Entity) (disk map[string]string, ok bool) {
 	for _, other := range append([]string{name}, slices.Sorted(maps.Keys(i.Devices))...) {
 		if !state.IsVolumeDevice(i.Devices[other]) {
 			continue
 		}
 		own, err := view.VolumeFor(i, i.Devices[other])
-		isRelated := func(v *state.Entity) bool { return own.Config[originKey] == v.ID || v.Config[originKey] == own.ID }
+		isRelated := func(v *state.Entity) bool { return own.Config[OriginKey] == v.ID || v.Config[OriginKey] == own.ID }
 		if err == nil && slices.ContainsFunc(volumes, isRelated) {
 			return i.Devices[other], true
 		}
