@@ -64,6 +64,9 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 	if err := m.checkSource(ctx, f.stateless); err != nil {
 		return err
 	}
+	if err := m.checkVolumes(ctx, f.target); err != nil {
+		return err
+	}
 	m.keepIdentity()
 	isRunning := instanceops.IsActive(m.source.StatusCode)
 	m.isMove, m.post.Source.AllowInconsistent = true, isRunning
@@ -109,6 +112,40 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 	m.source = full
 	if instanceops.IsActive(full.StatusCode) {
 		return checkRestartable(&full.Instance)
+	}
+	return nil
+}
+
+// checkVolumes refuses a move after which a disk would write to a volume that has only the name of its present one. The disks of profiles
+// and those that the command names are exempt. member is the value of --target. The target itself refuses a missing volume.
+func (m *remoteMove) checkVolumes(ctx context.Context, member string) error {
+	source := m.Source
+	if m.source.Location != "none" { // another member may have a volume of the same name
+		source = source.WithTarget(m.source.Location)
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.source.Devices)) {
+		disk, requested := m.source.Devices[name], m.post.Devices[name]
+		readOnly, _ := api.ParseBool(requested["readonly"])
+		if !isVolumeDisk(disk) || !isVolumeDisk(requested) || readOnly || slices.Contains(m.post.Source.SharedDisks, name) {
+			continue
+		}
+		volume, _, _ := strings.Cut(disk["source"], "/")
+		original, _, err := source.StorageVolume(ctx, disk["pool"], volume)
+		var candidates []api.StorageVolume
+		if err == nil {
+			candidates, err = m.target.StorageVolumes(ctx, requested["pool"], false)
+		}
+		if err != nil && !errors.Is(err, api.NotFound) {
+			return err
+		}
+		for _, v := range candidates {
+			isReachable := member == "" || strings.HasPrefix(member, "@") || member == v.Location
+			if v.Name == volume && isReachable && !instanceops.IsRemoteCopy(&v, original) {
+				return api.Errorf(api.Conflict, "The target's volume %q is not known to be a copy of the instance's", volume).
+					WithHint("replace its content with incus storage volume copy --refresh, or copy the volume under another name and "+
+						"add -d %s,source=VOLUME; or use it as it is with -d %[1]s,source=%s", name, disk["source"])
+			}
+		}
 	}
 	return nil
 }
