@@ -114,7 +114,9 @@ func (d *teamDeletion) find(ctx context.Context) error {
 
 // owns reports whether create-team has created a network for this project, which may have had another name then.
 func (d *teamDeletion) owns(n api.Network) bool {
-	lists := func(p api.Project) bool { return slices.Contains(api.ParseList(p.Config["restricted.networks.access"]), n.Name) }
+	lists := func(p api.Project) bool {
+		return slices.Contains(api.ParseList(p.Config["restricted.networks.access"]), n.Name)
+	}
 	founder, isOfTeam := strings.CutPrefix(n.Description, teamDescription(""))
 	if d.project == nil {
 		isRenamed := func(p api.Project) bool { return p.Config["restricted"] == "true" && lists(p) }
