@@ -184,7 +184,8 @@ func (s *Server) networkDelete(c *call, _ *raftstore.View, project string) (repl
 // networkStateGet shows the state of an interface on one member: GET /1.0/networks/NAME/state.
 func (s *Server) networkStateGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	_, isManaged := view.Network(defaultName, c.name("name"))
-	if view.Owner(scope.name, state.ProjectFeatureNetworks) != defaultName || !view.ShowsNetwork(scope.name, c.name("name"), isManaged) {
+	isShown := view.ShowsNetwork(scope.name, c.name("name"), isManaged) && view.Tenant(c.caller.requestor()).SeesNetwork(scope.name, c.name("name"))
+	if view.Owner(scope.name, state.ProjectFeatureNetworks) != defaultName || !isShown {
 		return reply{}, api.Errorf(api.NotFound, "Network not found")
 	}
 	state, err := s.cfg.Entities.NetworkState(c.Context(), c.name("name"))

@@ -305,7 +305,9 @@ func TestRestrictedClientNeitherSeesNorJoinsTheNetworkOfAnotherProject(t *testin
 			t.Errorf("an administrator sees %s", seen)
 		}
 		s.want("not found", "GET", "/1.0/networks/zebranet", "")
+		s.want("not found", "GET", "/1.0/networks/zebranet/state", "")
 		s.want("not found", "GET", "/1.0/network-acls/zebranet", "")
+		s.want("not allowed", "PATCH", "/1.0/instances/plain", `{"devices":{"a":{"type":"nic","network":"br0","security.acls":"zebranet"}}}`)
 		for _, path := range []string{"/1.0/instances/plain", "/1.0/profiles/default"} {
 			s.want("belongs to other projects", "PATCH", path, `{"devices":{"a":{"type":"nic","network":"zebranet"}}}`)
 			if !restricted {
@@ -327,6 +329,7 @@ func TestRestrictedClientCannotTakeTheMACAddressOfAnotherProject(t *testing.T) {
 	}
 	s.want("", "PATCH", "/1.0/instances/plain", "{"+nic+"}")
 	s.want("already defined on another NIC", "PATCH", "/1.0/instances/plain", "{"+address+"}")
+	s.want("already defined on another NIC", "POST", "/1.0/instances", `{"name":"new","source":{"type":"none"},`+nic+","+address+"}")
 }
 
 func TestRestrictedClientSeesNoOtherClient(t *testing.T) {

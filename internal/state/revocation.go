@@ -52,6 +52,9 @@ func (p *Project) HasRestrictionsOf(other *Project) bool {
 	return maps.Equal(p.restrictions(), other.restrictions())
 }
 
+// hostAccessGroups are the keys restricted.GROUP.* that bind a tenant also in a project without "restricted".
+var hostAccessGroups = []string{"containers", "devices", "idmap"}
+
 // NarrowedBy returns p without the permissions that a later version of it has withdrawn. It leaves the keys that are lists.
 func (p *Project) NarrowedBy(later *Project) Project {
 	narrowed := *p
@@ -61,8 +64,12 @@ func (p *Project) NarrowedBy(later *Project) Project {
 			narrowed.Config[key] = later.Config[key]
 		}
 	}
-	if later.restricted() {
-		narrowed.Config["restricted"] = later.Config["restricted"]
+	if later.restricted() && !p.restricted() { // with its exceptions, which keep what p has permitted without any key
+		for _, key := range slices.Sorted(maps.Keys(later.restrictions())) {
+			if group, _, _ := strings.Cut(strings.TrimPrefix(key, "restricted."), "."); !slices.Contains(hostAccessGroups, group) {
+				narrowed.Config[key] = later.Config[key]
+			}
+		}
 	}
 	narrowed.Config = WithoutEmpty(narrowed.Config)
 	return narrowed

@@ -103,10 +103,8 @@ func (t *Tenant) addedViolation(kind string, old, next *Profile) *api.Error {
 			collect.Put(&added.Devices, name, device)
 		}
 	}
-	if !t.view.IsRestricted(next.Project) { // otherwise the command decides, and knows which NICs a restored instance may keep
-		if err := t.networkViolation(added); err != nil {
-			return err
-		}
+	if err := t.nicViolation(old, next); err != nil {
+		return err
 	}
 	return t.violation(kind, added, reachShared)
 }

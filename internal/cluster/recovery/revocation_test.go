@@ -89,7 +89,7 @@ func TestEarlierBackupGrantsOnlyWhatTheLaterOneStillDoes(t *testing.T) {
 
 func TestEarlierBackupLosesTheWithdrawnPermissionsOfAProject(t *testing.T) {
 	const privilege, proxy, paths = "restricted.containers.privilege", "restricted.devices.proxy", "restricted.devices.disk.paths"
-	const profiles = state.ProjectFeatureProfiles
+	const profiles, access = state.ProjectFeatureProfiles, "restricted.networks.access"
 	with := func(config map[string]string) []byte {
 		config[profiles] = "true"
 		_, tables, err := ReadBackup(bytes.NewReader(backupWith(t, "", nil, "")))
@@ -104,7 +104,7 @@ func TestEarlierBackupLosesTheWithdrawnPermissionsOfAProject(t *testing.T) {
 		return out.Bytes()
 	}
 	earlier := with(map[string]string{privilege: "allow", proxy: "allow", paths: "/srv"})
-	later := with(map[string]string{"restricted": "true", proxy: "allow", paths: "/srv/shop", "restricted.devices.usb": "allow"})
+	later := with(map[string]string{"restricted": "true", access: "br0", proxy: "allow", paths: "/srv/shop", "restricted.devices.usb": "allow"})
 	revised, warnings, err := CarryRevocations(earlier, bytes.NewReader(later))
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +113,7 @@ func TestEarlierBackupLosesTheWithdrawnPermissionsOfAProject(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]string{profiles: "true", "restricted": "true", proxy: "allow", paths: "/srv"}
+	want := map[string]string{profiles: "true", "restricted": "true", access: "br0", proxy: "allow", paths: "/srv"}
 	if p, _ := tables.View().Project("shop"); !maps.Equal(p.Config, want) {
 		t.Errorf("the project has %v", p.Config)
 	}
