@@ -507,6 +507,21 @@ func TestRefreshFindsItsVolumesAfterARenameAndInReverse(t *testing.T) {
 	})
 }
 
+func TestRefreshOverwritesNoVolumeThatHasBecomeAnArchive(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newGroupFixture(t, fixture.Unprepared)
+		c.write("then")
+		c.MustRun("POST", "", copyOf("test"))
+		archive := diskOf("test-data")
+		archive["path"] = "/archive"
+		c.setDevice("test", "data", api.ConfigMap{"type": "none"})
+		c.setDevice("test", "archive", archive)
+		c.write("now")
+		fixture.RequireMentions(t, c.refreshFrom("c1", "test"), `"test-data"`, "exists already")
+		wantContent(t, c.Owner, "test-data", "then")
+	})
+}
+
 func TestRefreshRevivesNoFilesFromBeneathTheDisksOfItsSource(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newGroupFixture(t, fixture.Unprepared)
@@ -532,6 +547,14 @@ func TestInterruptedRefreshWithANewVolumeCanBeRepeated(t *testing.T) {
 		c.MustRun("POST", "", post)
 		c.interrupt(trap, crash, func() error { return c.refreshFrom("c1", "test") })
 		c.write("now")
+		if crash { // nothing tells its leftover from a volume that a user has filled since, so the user deletes it
+			c.Eventually("the leftover is gone", func() error {
+				if err := c.Owner.Do(c.Context(), "DELETE", fixture.CustomVolumes+"/test-logs", nil, nil); !errors.Is(err, api.NotFound) {
+					return err
+				}
+				return nil
+			})
+		}
 		c.Eventually("the refresh succeeds", func() error { return c.refreshFrom("c1", "test") })
 		requireCopy(c.T, c.Owner, "default", "test", "now")
 

@@ -107,9 +107,6 @@ func (s *Service) planVolume(
 	post := api.StorageVolumesPost{Name: at.Name, Type: api.VolumeCustom, ContentType: volume.Type}
 	post.Description, post.Config = volume.Description, state.WithoutVolatile(volume.Config)
 	collect.Put(&post.Config, OriginKey, volume.ID)
-	if _, isRefresh := view.Instance(i.ID); isRefresh {
-		post.Config[unattachedKey] = i.ID
-	}
 	for _, name := range disks {
 		i.Devices[name] = state.WithVolume(i.Devices[name], at.Pool, at.Name)
 	}
@@ -144,7 +141,7 @@ func (s *Service) createWithVolumes(
 	if err != nil {
 		return err
 	}
-	ids := collect.Map(targets, func(t storage.Target) string { return t.Volume.ID })
+	ids := volumeIDs(targets)
 	settle := s.newSettle(i, start)
 	if len(ids) > 0 {
 		i.Config[newVolumesKey] = strings.Join(ids, ",")
@@ -204,9 +201,13 @@ func (v volumeCopy) begin(ctx context.Context, interrupt func(error)) (target st
 	}, nil
 }
 
-// deleteNewVolumes deletes the custom volumes of a copy that was not completed. One that another instance has attached meanwhile stays.
-func (h *host) deleteNewVolumes(ctx context.Context, i *state.Instance) error {
-	for _, id := range api.ParseList(i.Config[newVolumesKey]) {
+func volumeIDs(targets []storage.Target) []string {
+	return collect.Map(targets, func(t storage.Target) string { return t.Volume.ID })
+}
+
+// deleteUnusedVolumes deletes the new custom volumes of a copy or a refresh that has failed. One that is attached by now stays.
+func (h *host) deleteUnusedVolumes(ctx context.Context, ids []string) error {
+	for _, id := range ids {
 		row, ok := h.cfg.Store.Local().Entity(id)
 		if !ok || row.Deleting {
 			continue

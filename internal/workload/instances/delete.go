@@ -153,7 +153,7 @@ func (r *runner) purge(ctx context.Context, i *state.Instance) error {
 	if err := r.deleteVolumes(ctx, r.cfg.Store.Local().View, i, i.Operation().Volume, i.Root()); err != nil {
 		return err
 	}
-	if err := r.deleteNewVolumes(ctx, i); err != nil {
+	if err := r.deleteUnusedVolumes(ctx, api.ParseList(i.Config[newVolumesKey])); err != nil {
 		return err
 	}
 	if err := r.cfg.Failpoint.At(PointVolumeDeleted); err != nil {

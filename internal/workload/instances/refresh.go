@@ -109,9 +109,11 @@ func (s *Service) refreshWithVolumes(
 	}
 	volumes.close() // the update examines the volumes of new disks
 	if err := r.applyRefreshedSettings(ctx, origin, by); err != nil {
-		return err
+		ctx, cancel := cleanupContext(ctx)
+		defer cancel()
+		return errors.Join(err, r.deleteUnusedVolumes(ctx, volumeIDs(created))) // their names would make a repetition fail
 	}
-	return r.markAttached(ctx)
+	return nil
 }
 
 // planMissingVolumes is planVolumes for some disks of a refresh. It gives them the names of their new volumes in put.
@@ -120,11 +122,6 @@ func (s *Service) planMissingVolumes(
 ) ([]volumeCopy, error) {
 	if len(disks) == 0 {
 		return nil, nil
-	}
-	for _, name := range disks {
-		if err := s.deleteUnattached(ctx, i, source.Devices[name]); err != nil {
-			return nil, err
-		}
 	}
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {

@@ -3,7 +3,6 @@ package instances
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -17,53 +16,22 @@ import (
 	"incusd/internal/workload/transferconn"
 )
 
-// unattachedKey, of a custom volume that a refresh has created, has the ID of the instance until the refresh has attached the volume.
-// It tells the leftover of a failed refresh from a volume that a user has detached.
-const unattachedKey = "volatile.refresh_of"
-
-// deleteUnattached deletes the volume that a failed refresh of i has created for a disk of its source, if there is one and it is unused.
-func (h *host) deleteUnattached(ctx context.Context, i *state.Instance, disk map[string]string) error {
-	volume, err := h.cfg.Store.Local().VolumeFor(i, state.WithVolume(disk, disk["pool"], api.VolumeOfCopy(i.Name, volumeName(disk))))
-	if err != nil || volume.Config[unattachedKey] != i.ID {
-		return nil
-	}
-	if err := h.cfg.Entities.DeleteVolumeRow(ctx, volume); err != nil && !errors.Is(err, api.NotFound) && !errors.Is(err, api.InUse) {
-		return fmt.Errorf("delete the volume %q of a failed refresh: %w", volume.Name, err)
-	}
-	return nil
-}
-
-// markAttached removes unattachedKey from the volumes of the runner's instance.
-func (r *runner) markAttached(ctx context.Context) error {
-	_, i, err := r.ownedRow()
-	if err != nil {
-		return err
-	}
-	for _, disk := range i.Devices {
-		volume, err := r.cfg.Store.Local().VolumeFor(i, disk)
-		if err != nil || volume.Config[unattachedKey] == "" {
-			continue
-		}
-		update := state.EntityUpdate{ID: volume.ID, Expect: volume.Hash(), Description: volume.Description, Config: maps.Clone(volume.Config)}
-		delete(update.Config, unattachedKey)
-		if err := r.cfg.Propose(ctx, state.KindEntityUpdate, update, nil); err != nil {
-			return fmt.Errorf("record that the volume %q is attached: %w", volume.Name, err)
-		}
-	}
-	return nil
-}
-
-// counterpart returns a disk through which i mounts a copy of one of some volumes, or its original. It prefers the disk of that name.
-// Only OriginKey proves that relation: an unrelated volume may be named COPY-VOLUME too.
-func counterpart(view *state.View, i *state.Instance, name string, volumes ...*state.Entity) (disk map[string]string, ok bool) {
+// counterpart returns the disk that i has in the place of a device, if it mounts a copy of one of some volumes, or its original. Only
+// OriginKey proves that relation: an unrelated volume may be named COPY-VOLUME too. A disk with another name and path, or one that has
+// become read-only, serves another purpose now, such as an archive.
+func counterpart(
+	view *state.View, i *state.Instance, name string, device map[string]string, volumes ...*state.Entity,
+) (disk map[string]string, ok bool) {
 	for _, other := range append([]string{name}, slices.Sorted(maps.Keys(i.Devices))...) {
-		if !state.IsVolumeDevice(i.Devices[other]) {
+		disk := i.Devices[other]
+		isInPlace := other == name || mountPoint(disk) == mountPoint(device)
+		if !state.IsVolumeDevice(disk) || !isInPlace || state.IsWritableVolumeDevice(device) && !state.IsWritableVolumeDevice(disk) {
 			continue
 		}
-		own, err := view.VolumeFor(i, i.Devices[other])
+		own, err := view.VolumeFor(i, disk)
 		isRelated := func(v *state.Entity) bool { return own.Config[OriginKey] == v.ID || v.Config[OriginKey] == own.ID }
 		if err == nil && slices.ContainsFunc(volumes, isRelated) {
-			return i.Devices[other], true
+			return disk, true
 		}
 	}
 	return nil, false
@@ -78,7 +46,7 @@ func ownDisk(view *state.View, i *state.Instance, name string, device map[string
 	namesakes := collect.Filter(view.Entities(state.EntityVolume), func(v *state.Entity) bool {
 		return v.Pool == device["pool"] && v.Name == volumeName(device)
 	})
-	if own, ok := counterpart(view, i, name, namesakes...); ok {
+	if own, ok := counterpart(view, i, name, device, namesakes...); ok {
 		return own, true
 	}
 	own = i.Devices[name]
@@ -99,7 +67,7 @@ func refreshedDisks(ctx context.Context, view *state.View, source, i *state.Inst
 		}
 		hasOwn := false
 		if from, err := view.VolumeFor(source, original); err == nil && !namesSameVolume(i.Devices[name], original) {
-			_, hasOwn = counterpart(view, i, name, from)
+			_, hasOwn = counterpart(view, i, name, original, from)
 		}
 		isChosen := slices.Contains(post.Source.SharedDisks, name) || post.Devices != nil && !namesSameVolume(requested, original)
 		volume, err := view.VolumeFor(i, requested)
@@ -182,7 +150,7 @@ func refreshedPair(view *state.View, source, i *state.Instance, disk string) (fr
 	if from, err = view.VolumeFor(source, source.Devices[disk]); err != nil {
 		return nil, nil, err
 	}
-	own, _ := counterpart(view, i, disk, from)
+	own, _ := counterpart(view, i, disk, source.Devices[disk], from)
 	if to, err = view.VolumeFor(i, own); err != nil {
 		return nil, nil, err
 	}

@@ -22,11 +22,13 @@ type Attachments struct {
 	// remote is "NAME:", or empty for the default one. member is empty on a standalone server.
 	remote, member string
 	volumes        []Volume
+	// disks has the name of each volume's first disk.
+	disks map[Volume]string
 }
 
 // AttachmentsOf returns the attachments of an instance, including those of its profiles. arg is the instance's argument.
 func AttachmentsOf(a *cli.App, arg string, i *api.Instance) *Attachments {
-	at := &Attachments{app: a, remote: RemotePrefix(a, arg)}
+	at := &Attachments{app: a, remote: RemotePrefix(a, arg), disks: map[Volume]string{}}
 	if i.Location != "none" {
 		at.member = i.Location
 	}
@@ -60,7 +62,7 @@ func (at *Attachments) Add(devices map[string]api.ConfigMap) {
 		isDependent, _ := api.ParseBool(disk["dependent"])
 		v := Volume{disk["pool"], volume}
 		if disk["type"] == "disk" && v.Pool != "" && v.Name != "" && !isDependent && !slices.Contains(at.volumes, v) {
-			at.volumes = append(at.volumes, v)
+			at.volumes, at.disks[v] = append(at.volumes, v), name
 		}
 	}
 }
@@ -94,10 +96,18 @@ func (at *Attachments) WarnNotRestored(snapshot string) {
 }
 
 // WarnNotCopied says that a copy to another remote has left the volumes behind. project may be empty for the remote's own.
-func (at *Attachments) WarnNotCopied(destination, project string) {
+// devices are the copy's own, which may name other volumes.
+func (at *Attachments) WarnNotCopied(destination, project string, devices map[string]api.ConfigMap) {
 	for _, v := range at.volumes {
-		path := v.Pool + "/" + v.Name
-		args := []string{"copy", at.remote + path, RemotePrefix(at.app, destination) + path, "--refresh"}
+		there := v
+		if disk, isOwn := devices[at.disks[v]]; isOwn {
+			name, _, _ := strings.Cut(disk["source"], "/")
+			there = Volume{disk["pool"], name}
+		}
+		if there.Pool == "" { // the copy mounts no volume in its place
+			continue
+		}
+		args := []string{"copy", at.remote + v.Pool + "/" + v.Name, RemotePrefix(at.app, destination) + there.Pool + "/" + there.Name, "--refresh"}
 		if project != "" {
 			args = append(args, "--target-project", project)
 		}

@@ -67,6 +67,6 @@ func copyToRemote(ctx context.Context, a *cli.App, source, destination, copied s
 		return err
 	}
 	instance, _, _ := strings.Cut(r.name, "/")
-	instanceops.ReadAttachments(ctx, a, r.Source, source, instance).WarnNotCopied(destination, f.project)
+	instanceops.ReadAttachments(ctx, a, r.Source, source, instance).WarnNotCopied(destination, f.project, r.post.Devices)
 	return nil
 }

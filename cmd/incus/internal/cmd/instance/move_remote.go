@@ -88,7 +88,7 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 	if err := m.checkSnapshotsArrived(ctx, copied); err != nil {
 		return fmt.Errorf("The instance is on the target, but %s was not deleted: %w", source, err)
 	}
-	instanceops.AttachmentsOf(a, source, &m.source.Instance).WarnNotCopied(destination, f.project)
+	instanceops.AttachmentsOf(a, source, &m.source.Instance).WarnNotCopied(destination, f.project, m.post.Devices)
 	if err := m.deleteSource(ctx, copied); err != nil {
 		return fmt.Errorf("The instance is complete on the target, but %s was not deleted: %w", source, err)
 	}
@@ -142,8 +142,8 @@ func (m *remoteMove) checkVolumes(ctx context.Context, member string) error {
 			isReachable := member == "" || strings.HasPrefix(member, "@") || member == v.Location
 			if v.Name == volume && isReachable && !instanceops.IsRemoteCopy(&v, original) {
 				return api.Errorf(api.Conflict, "The target's volume %q is not known to be a copy of the instance's", volume).
-					WithHint("replace its content with incus storage volume copy --refresh, or copy the volume under another name and "+
-						"add -d %s,source=VOLUME; or use it as it is with -d %[1]s,source=%s", name, disk["source"])
+					WithHint("copy the instance's volume there under another name, and add -d %s,source=VOLUME; or use the target's as it is, "+
+						"with -d %[1]s,source=%s", name, disk["source"])
 			}
 		}
 	}
