@@ -140,7 +140,7 @@ func addCloudWitness(one, two *guest) {
 		one.sh("systemctl stop witness; ip link delete uplink; ip netns delete cloud; ip netns delete router")
 		two.sh("ip route flush 198.51.100.128/25")
 	})
-	token := one.sh("incus cluster add -q tiebreaker --witness --address 198.51.100.200")
+	token := one.await("incus cluster add -q tiebreaker --witness --address 198.51.100.200", `(eyJ\S+)`) // once the restarts are over
 	one.sh("ip netns exec cloud env " + witness + " sh -e <<'END'\n" + joinScript("198.51.100.200", token) + "\nEND")
 }
 
