@@ -21,6 +21,8 @@ import (
 const (
 	timeout = 3 * time.Second
 	tries   = 10
+	// deniedLocally is the result of a datagram that its own host filters. The sender cannot tell a drop from a rejection.
+	deniedLocally = "denied"
 )
 
 func main() {
@@ -36,7 +38,7 @@ func main() {
 			fields := strings.Split(arg, ",")
 			for try := 1; ; try++ {
 				result := send(fields[1], fields[2])
-				if result == fields[0] {
+				if result == fields[0] || result == deniedLocally && fields[0] != "passes" {
 					return
 				}
 				if result == "passes" || try == tries {
@@ -80,8 +82,10 @@ func send(protocol, address string) string {
 		return "passes"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "refused"
-	case errors.As(err, &failure) && failure.Timeout(), errors.Is(err, syscall.EPERM): // the latter for a host's own datagram
+	case errors.As(err, &failure) && failure.Timeout():
 		return "dropped"
+	case errors.Is(err, syscall.EPERM):
+		return deniedLocally
 	}
 	return err.Error()
 }
