@@ -34,6 +34,6 @@ func TestOverlayAndPublishedPorts(t *testing.T) {
 	check()
 
 	two.await("incus list b -f csv -c s", "RUNNING")
-	one.sh("incus delete --force a b; incus profile device remove default eth0; incus network delete incusbr0")
+	one.sh("incus delete --force a b; incus profile device remove default eth0; incus network delete incusbr0; incus config unset cluster.mesh")
 	two.await("{ nft list ruleset; ip -o address; ip -o link; pgrep -a dnsmasq; } | grep -cE 'incus|vxlan| iv[a-z]|192.0.2.50/'", "^0$")
 }
