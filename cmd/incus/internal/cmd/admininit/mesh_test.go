@@ -59,6 +59,12 @@ func TestJoinFindsAMemberInTheMeshOrAtTheTokensAddresses(t *testing.T) {
 			if put := s.SentPut(t); s.ExitCode != 0 || put.ClusterAddress != tt.reachable || put.ClusterToken != c.token.String() {
 				t.Errorf("sent %+v; %s", put, &s.Stderr)
 			}
+			if tt.reachable != meshAddress {
+				if slices.Contains(s.Lines(), invitation) {
+					t.Error("the client has entered the mesh, although a member answers outside it")
+				}
+				return
+			}
 			if got, want := s.Body(t, invitation), fmt.Sprintf(`{"token":%q,"server_address":"192.0.2.7:8443"}`, c.token.String()); got != want {
 				t.Errorf("sent %s, want %s", got, want)
 			}
@@ -66,9 +72,14 @@ func TestJoinFindsAMemberInTheMeshOrAtTheTokensAddresses(t *testing.T) {
 	}
 }
 
-func TestFailedInvitationEndsTheJoinWithItsRemedy(t *testing.T) {
+func TestFailedInvitationEndsAJoinThatReachesNoMemberWithItsRemedy(t *testing.T) {
 	for status, want := range map[int]string{http.StatusBadRequest: "forward UDP port 8443", http.StatusNotFound: "upgrade incusd on the joining server"} {
-		newFakeMesh(t).joinBothWays(t, func(s *clitest.Shell) { s.Refuse(invitation, status, "forward UDP port 8443", nil) }, func(s *clitest.Shell) {
+		newFakeMesh(t).joinBothWays(t, func(s *clitest.Shell) {
+			s.Refuse(invitation, status, "forward UDP port 8443", nil)
+			s.System.FindMember = func(context.Context, *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
+				return "", nil, api.NoMemberReachable
+			}
+		}, func(s *clitest.Shell) {
 			if s.ExitCode != 1 || !strings.Contains(s.Stderr.String(), want) || strings.Contains(s.Stdout.String(), confirmLoss) ||
 				slices.Contains(s.Lines(), "PUT /1.0/cluster") {
 				t.Errorf("requests %q, stderr %s", s.Lines(), &s.Stderr)
