@@ -29,7 +29,7 @@ func TestTheTableIsConsistent(t *testing.T) {
 				t.Errorf("%s: the default %q is refused: %v", k.Name, k.Default, err)
 			}
 		}
-		if k.Kind != keys.KindString && k.Default == "" {
+		if k.Kind != keys.KindString && k.Default == "" && k.Name != "cluster.mesh" { // for which unset is a third state
 			t.Errorf("%s: a %s without default", k.Name, k.Type)
 		}
 		if k.Gap.Reason != "" && k.Refused != "" {
