@@ -170,6 +170,7 @@ func relayCopy(ctx context.Context, startSource, startTarget startFunc) error {
 	var pumps sync.WaitGroup
 	defer pumps.Wait()
 	defer stop()
+	var pairs [][2]*websocket.Conn
 	for _, name := range []string{api.SocketControl, api.SocketData} {
 		from, err := source.socket(ctx, name)
 		if err != nil {
@@ -181,8 +182,11 @@ func relayCopy(ctx context.Context, startSource, startTarget startFunc) error {
 			return conclude(ctx, source, target, err)
 		}
 		defer to.CloseNow()
-		pumps.Go(func() { pump(relaying, from, to) })
-		pumps.Go(func() { pump(relaying, to, from) })
+		pairs = append(pairs, [2]*websocket.Conn{from, to})
+	}
+	for _, pair := range pairs { // only now, or a side that refuses the first message would also refuse its second socket
+		pumps.Go(func() { pump(relaying, pair[0], pair[1]) })
+		pumps.Go(func() { pump(relaying, pair[1], pair[0]) })
 	}
 	_ = target.wait(ctx) // conclude reports the result
 	return conclude(ctx, source, target, nil)
