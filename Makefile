@@ -10,7 +10,7 @@ DIST        = dist
 PREFIX      ?= /usr/local
 # The linters' versions are fixed, so that a new release of one breaks nobody's build.
 STATICCHECK ?= honnef.co/go/tools/cmd/staticcheck@v0.8.2
-DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.52.0
+DEADCODE    ?= golang.org/x/tools/cmd/deadcode@v0.54.0
 APIDIFF     ?= golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f
 # The release with whose Go API the documented packages must be compatible: 0.5.0.
 API_RELEASE = ba70df058d4e864db48a07eb5f62ba700c6c31e1
