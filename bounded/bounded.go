@@ -8,8 +8,9 @@
 package bounded
 
 import (
+	"bytes"
 	"encoding/json"
-	"errors"
+	"encoding/json/jsontext"
 	"fmt"
 )
 
@@ -43,13 +44,9 @@ func Unmarshal(data []byte, into any, limit int64) error {
 
 // First returns the first JSON value of a text, without what follows it. It returns a text that begins with no valid value unchanged.
 func First(data []byte) []byte {
-	syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(data, new(ignored)))
-	if ok && syntax.Offset > 0 && json.Valid(data[:syntax.Offset-1]) {
-		return data[:syntax.Offset-1]
+	d := jsontext.NewDecoder(bytes.NewBuffer(data), json.DefaultOptionsV1())
+	if d.SkipValue() != nil {
+		return data
 	}
-	return data
+	return data[:d.InputOffset()]
 }
-
-type ignored struct{}
-
-func (*ignored) UnmarshalJSON([]byte) error { return nil }

@@ -78,7 +78,10 @@ func TestPunctuationInStringsCostsNothing(t *testing.T) {
 }
 
 func TestFirstDropsOnlyWhatFollowsAValue(t *testing.T) {
-	for text, want := range map[string]string{`{}`: `{}`, `{}{}`: `{}`, `{"a":1} x`: `{"a":1} `, `{"a":`: `{"a":`, `x`: `x`, ``: ``} {
+	for text, want := range map[string]string{
+		`{}`: `{}`, `{}{}`: `{}`, `{"a":1} x`: `{"a":1}`, `{}é`: `{}`, `{"a":`: `{"a":`, `x`: `x`, ``: ``,
+		`{"a":1,"a":2}x`: `{"a":1,"a":2}`, "\"\xff\"x": "\"\xff\"",
+	} {
 		if got := First([]byte(text)); string(got) != want {
 			t.Errorf("%q gives %q", text, got)
 		}
