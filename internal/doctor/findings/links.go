@@ -111,11 +111,8 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 
 // splitAddress returns host and port as nc takes them.
 func splitAddress(address string) (host, port string) {
-	i := strings.LastIndexByte(address, ':')
-	if i < 0 {
-		return address, ""
-	}
-	return strings.Trim(address[:i], "[]"), address[i+1:]
+	host, port, _ = strings.CutLast(address, ":")
+	return strings.Trim(host, "[]"), port
 }
 
 // reverseDirection says what is known about the other direction.

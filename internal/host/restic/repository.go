@@ -133,8 +133,8 @@ func RedactURL(address string) string {
 	if path.IsAbs(address) || sftpAccount.MatchString(address) {
 		return address
 	}
-	if at := strings.LastIndex(address, "@"); at >= 0 {
-		address = urlPrefix.FindString(address) + address[at+1:]
+	if _, host, ok := strings.CutLast(address, "@"); ok {
+		address = urlPrefix.FindString(address) + host
 	}
 	address, _, _ = strings.Cut(address, "?")
 	return address

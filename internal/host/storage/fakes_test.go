@@ -403,7 +403,7 @@ func (f *fakeZFS) add(ctx context.Context, how string, rest []string, given map[
 		key, value, _ := strings.Cut(option, "=")
 		made.values[key] = value
 	}
-	parent, _, _ := cutLast(name, "/")
+	parent, _, _ := strings.CutLast(name, "/")
 	from := ""
 	switch how {
 	case "clone":
@@ -428,7 +428,7 @@ func (f *fakeZFS) add(ctx context.Context, how string, rest []string, given map[
 }
 
 func (f *fakeZFS) rename(from, to string) error {
-	parent, _, _ := cutLast(to, "/")
+	parent, _, _ := strings.CutLast(to, "/")
 	if f.all[from] == nil || f.all[to] != nil || f.all[parent] == nil {
 		return fmt.Errorf("zfs: %s cannot become %s", from, to)
 	}

@@ -70,7 +70,7 @@ func (d *zfsDriver) DeleteVolume(ctx context.Context, p Pool, v Volume) (kept st
 
 // isDeleted reports whether a dataset is a deleted volume.
 func (d *zfsDriver) isDeleted(p Pool, dataset string) bool {
-	parent, name, nested := cutLast(strings.TrimPrefix(dataset, d.dataset(p)+"/"), "/")
+	parent, name, nested := strings.CutLast(strings.TrimPrefix(dataset, d.dataset(p)+"/"), "/")
 	// The name of a custom volume can have any suffix, but also has an underscore.
 	renamed := slices.Contains(volumeDirs, parent) && strings.HasSuffix(name, deletedSuffix) && !strings.Contains(name, "_")
 	return nested && !strings.Contains(name, "@") && (parent == legacyDeletedDir || renamed)

@@ -83,7 +83,7 @@ func (d *zfsDriver) isListed(ctx context.Context, name string) (bool, error) {
 	parent, _, hasParent := strings.Cut(name, "@")
 	types := "snapshot"
 	if !hasParent {
-		parent, _, hasParent = cutLast(name, "/")
+		parent, _, hasParent = strings.CutLast(name, "/")
 		types = "filesystem,volume"
 	}
 	if !hasParent {
@@ -124,7 +124,7 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 	existing := name // the dataset itself or, if that is missing, its parent
 	out, err := d.run(ctx, "zfs", "list", "-H", "-r", "-o", "name", name)
 	err = d.confirmAbsence(ctx, name, err)
-	parent, _, below := cutLast(name, "/")
+	parent, _, below := strings.CutLast(name, "/")
 	switch {
 	case unlessAbsent(err) != nil:
 		return err
@@ -149,15 +149,6 @@ func (d *zfsDriver) checkDataset(ctx context.Context, name string) error {
 			WithHint("choose another dataset; " + recoverHint)
 	}
 	return nil
-}
-
-// cutLast is like strings.Cut, but cuts at the last separator.
-func cutLast(s, separator string) (before, after string, found bool) {
-	at := strings.LastIndex(s, separator)
-	if at < 0 {
-		return s, "", false
-	}
-	return s[:at], s[at+len(separator):], true
 }
 
 func (d *zfsDriver) CreatePool(ctx context.Context, p Pool) (map[string]string, error) {

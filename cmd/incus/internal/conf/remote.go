@@ -139,8 +139,8 @@ func dockerRemote() Remote {
 
 // WithoutCredentials returns an HTTPS address without its user name and password, for display. The address need not be valid.
 func WithoutCredentials(address string) string {
-	if at := strings.LastIndexByte(address, '@'); at >= 0 && strings.HasPrefix(address, "https://") {
-		return "https://" + address[at+1:]
+	if _, host, ok := strings.CutLast(address, "@"); ok && strings.HasPrefix(address, "https://") {
+		return "https://" + host
 	}
 	return address
 }

@@ -62,11 +62,11 @@ func AssignNICs(view *state.View, i *state.Instance) (chosen map[string]string, 
 // NICOfKey returns the NIC that a volatile key belongs to; ok is false for other keys.
 func NICOfKey(key string) (device string, ok bool) {
 	rest, ok := strings.CutPrefix(key, "volatile.")
-	dot := strings.LastIndexByte(rest, '.')
-	if !ok || dot < 0 || strings.HasSuffix(rest[:dot], ".last_state") || !slices.Contains([]string{"hwaddr", "host_name", "name"}, rest[dot+1:]) {
+	device, field, found := strings.CutLast(rest, ".")
+	if !ok || !found || strings.HasSuffix(device, ".last_state") || !slices.Contains([]string{"hwaddr", "host_name", "name"}, field) {
 		return "", false
 	}
-	return rest[:dot], true
+	return device, true
 }
 
 // guestName is the name of a NIC in the container.

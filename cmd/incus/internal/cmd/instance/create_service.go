@@ -72,7 +72,8 @@ func parsePublish(text string) (name string, proxy api.ConfigMap, err error) {
 // listenAddress returns the address of a device from parsePublish.
 func listenAddress(proxy api.ConfigMap) netip.Addr {
 	_, endpoint, _ := strings.Cut(proxy["listen"], ":")
-	ip, _ := netip.ParseAddr(strings.Trim(endpoint[:strings.LastIndexByte(endpoint, ':')], "[]"))
+	host, _, _ := strings.CutLast(endpoint, ":")
+	ip, _ := netip.ParseAddr(strings.Trim(host, "[]"))
 	return ip.Unmap()
 }
 
