@@ -27,7 +27,7 @@ func newFakeMesh(t *testing.T) *fakeCluster {
 // joinBothWays runs check after a join by the dialogue, and after one by a preseed. setup prepares each server.
 func (c *fakeCluster) joinBothWays(t *testing.T, setup, check func(*clitest.Shell)) {
 	for stdin, args := range map[string]string{
-		"yes\n\nyes\nTOKEN\nyes\nno\n":                                              "admin init",
+		"yes\n\nyes\nTOKEN\nyes\nno\n": "admin init",
 		"cluster: {enabled: true, server_address: 192.0.2.7, cluster_token: TOKEN}": "admin init --preseed",
 	} {
 		s := c.joiner(t)
