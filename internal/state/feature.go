@@ -110,6 +110,7 @@ const (
 // Features of command version 6. It is unreleased, so new features belong here.
 const (
 	FeatureBackupInventory   Feature = 6 // the ID of every backup is recorded, also after a move of its subject
+	FeatureCleanShutdown     Feature = 6 // an owner that shuts down releases its protected instances to their holders
 	FeatureClosedProjects    Feature = 6 // by default, the NICs of a restricted project are confined, and their addresses filtered
 	FeatureConditionalDelete Feature = 6 // EntityDelete.Expect
 	FeatureConfirmedExpiry   Feature = 6 // after a restore or a recovery, a snapshot does not expire before its member confirms the date
@@ -117,6 +118,7 @@ const (
 	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
 	FeatureDefaultMesh       Feature = 6 // overlays use the mesh by default, and a server can join it without an invitation
 	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
+	FeatureInterimRounds     Feature = 6 // the holder gets rounds while the next holder receives its first one
 	FeatureInvitationExpiry  Feature = 6 // a certificate add token without an expiry gets one
 	FeatureInternetSubject   Feature = 6 // the subject @internet of ACLs, and HostAddresses.Subnets
 	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
@@ -127,6 +129,7 @@ const (
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 	FeatureSetuidOption      Feature = 6 // security.setuid on disks
 	FeatureStartedWith       Feature = 6 // Instance.StartedWith
+	FeatureSuspensions       Feature = 6 // Protection.Suspended, by which the age of a replica is judged at its owner's failure
 	FeatureTenantHostNames   Feature = 6 // by default, a network that tenants can use does not serve the host's /etc/hosts
 )
 
