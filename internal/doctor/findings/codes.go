@@ -8,6 +8,8 @@ const (
 	NoQuorum          Code = "no_quorum"
 	WriteFailed       Code = "write_failed"
 	WriteUnchecked    Code = "write_unchecked"
+	StateDiffers      Code = "state_differs"
+	StateUnchecked    Code = "state_unchecked"
 	MemberOffline     Code = "member_offline"
 	MemberHangs       Code = "member_hangs"
 	MemberSlow        Code = "member_slow"
@@ -108,7 +110,7 @@ const (
 func Codes() []Code {
 	return []Code{
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken,
-		WriteFailed, WriteUnchecked, LinkMTU,
+		WriteFailed, WriteUnchecked, StateDiffers, StateUnchecked, LinkMTU,
 		Partition, ClockSkew, VersionsDiffer, CommandVersion, DiskHangs, DiskSlow, DiskFull, DiskLow, Lag,
 		CertExpired, CertNotYetValid, CertExpires, TooFewVoters, NoFaultTolerance, Fenced, Copied, SplitBrain, Removed, NotReturned,
 		MemberStranded, KeyExposed,

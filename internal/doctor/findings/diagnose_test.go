@@ -125,6 +125,8 @@ var cases = []struct {
 }{
 	{"nothing", 3, func(*Evidence) {}, nil, nil},
 	{"nothing in a large cluster", 20, func(*Evidence) {}, nil, nil},
+	{"a member's state differs", 3, func(e *Evidence) { e.withStates("a b a") }, []string{"error state_differs m2"}, nil},
+	{"a member gives no digest", 3, func(e *Evidence) { e.withStates("a - a") }, nil, nil},
 	{"two sites", 3, func(e *Evidence) { e.inDomains("home", "home") }, []string{"notice site_has_quorum m1 m2"}, nil},
 	{"distant voters", 3, func(e *Evidence) { e.Elections.Needed = time.Second }, []string{"warning election_timeout"}, nil},
 	{"a working mesh", 3, func(e *Evidence) { e.withMesh() }, nil, nil},
@@ -1094,7 +1096,7 @@ func TestEveryCodeIsFoundInSomeCase(t *testing.T) {
 	for _, tt := range cases {
 		e := healthy(tt.size)
 		tt.do(e)
-		for _, f := range append(Diagnose(*e), uncheckedWrites(*e)...) {
+		for _, f := range slices.Concat(Diagnose(*e), uncheckedWrites(*e), uncomparedStates(*e)) {
 			seen[Code(f.Code)] = true
 		}
 	}

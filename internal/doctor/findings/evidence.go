@@ -107,6 +107,8 @@ type Member struct {
 	Problem, Detail string
 	// Write is the outcome of a change through the member; nil if none was tried.
 	Write *api.WriteCheck
+	// Digest has the hash of each table, at the same log index for all members; nil if the member has not given it.
+	Digest map[string]string
 	// Offset is how far the member's clock is ahead of By's. It may be wrong by Uncertainty.
 	Offset, Uncertainty time.Duration
 	ClockKnown          bool
@@ -144,7 +146,7 @@ type Entity struct {
 func Checked() []string {
 	return []string{
 		"quorum", "writes", "unreachable or slow members", "connectivity in both directions", "agreement on the leader", "clocks",
-		"versions", "disks", "replication lag", "certificates", "number of voters", "recovery, removal and maintenance",
+		"versions", "disks", "replication lag", "equal state", "certificates", "number of voters", "recovery, removal and maintenance",
 		"storage pools, networks and volumes", "overlay tunnels", "network forwards", "backups", "health checks", HostChecks,
 	}
 }
