@@ -30,8 +30,8 @@ type Replication struct {
 	// Owner and Holder are member IDs. Holder is empty until the owner has chosen one.
 	Owner  string `json:"owner"`
 	Holder string `json:"holder,omitempty"`
-	// NextHolder receives the rounds in place of Holder, and replaces it with the first complete one. Until then Holder keeps
-	// Last, so a change of the holder never leaves the instance without a replica.
+	// NextHolder replaces Holder with its first complete round. Until then Holder keeps Last, and gets interim rounds, so a
+	// change of the holder never leaves the instance without a current replica.
 	NextHolder string `json:"next_holder,omitempty"`
 	// Epoch advances with every change of these members. Rounds of other epochs are refused.
 	Epoch uint64 `json:"epoch"`
@@ -123,6 +123,13 @@ func (r *Replication) Covers(parent, pool string) bool {
 
 // Receiver returns the ID of the member to which the rounds go.
 func (r *Replication) Receiver() string { return cmp.Or(r.NextHolder, r.Holder) }
+
+// Interim returns a copy of the row as it applies to an interim round, whose Receiver is the Holder.
+func (r *Replication) Interim() *Replication {
+	interim := *r
+	interim.NextHolder = ""
+	return &interim
+}
 
 // ReplicaTarget returns the replication.target in effect. It is ignored while it names the owner, as after a promotion.
 func (v *View) ReplicaTarget(r *Replication) string {

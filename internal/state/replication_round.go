@@ -66,7 +66,9 @@ func (b *ReplicaReport) requires() Feature {
 	hasProgram := func(r RoundResult) bool {
 		return r.Round != nil && r.Round.Content != nil && len(r.Round.Content.Program) > 0
 	}
+	isInterim := func(r RoundResult) bool { return r.Interim }
 	return max(requiredIf(slices.ContainsFunc(b.Results, hasMemory), FeatureReadiness),
+		requiredIf(slices.ContainsFunc(b.Results, isInterim), FeatureInterimRounds),
 		requiredIf(slices.ContainsFunc(b.Results, hasProgram), FeatureApplications))
 }
 
@@ -79,6 +81,8 @@ type RoundResult struct {
 	// Round has no Content if that is the same as in the last round.
 	Round   *ReplicaRound `json:"round,omitempty"`
 	Failure string        `json:"failure,omitempty"`
+	// Interim says that Round is on the holder although there is a next holder. Command version 6 introduced it.
+	Interim bool `json:"interim,omitempty"`
 }
 
 func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
@@ -88,7 +92,11 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 			continue
 		}
 		next := *r
-		next.Failure = TruncateReason(result.Failure)
+		if result.Interim { // the failure is that of the next holder
+			r = r.Interim()
+		} else {
+			next.Failure = TruncateReason(result.Failure)
+		}
 		if result.Round != nil {
 			round := tx.acceptedRound(r, *result.Round)
 			if round == nil {
@@ -161,6 +169,19 @@ func (v *View) CheckRound(r *Replication) error {
 		}
 	}
 	return nil
+}
+
+// HasInterimRounds reports whether the holder can get rounds beside the transfer to the next holder. A review needs the
+// checkpoints for itself, and a move to the holder writes the same snapshots.
+func (v *View) HasInterimRounds(r *Replication) bool {
+	if r.NextHolder == "" || !v.Has(FeatureInterimRounds) || r.AwaitsReview(r.Owner) || r.AwaitsReview(r.Holder) {
+		return false
+	}
+	if m, moving := moveOf(v.txn, r.Instance); moving && m.Target == r.Holder {
+		return false
+	}
+	holder, ok := v.Member(r.Holder)
+	return ok && !holder.unavailable() && r.Last != nil && v.CheckRound(r.Interim()) == nil
 }
 
 // HasRoundsDuringMoves reports whether rounds may run while their instance is being copied for a move.

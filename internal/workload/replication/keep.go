@@ -178,6 +178,9 @@ func (s *Service) keepReplica(ctx context.Context, call KeepCall) error {
 		return err
 	}
 	r, ok := view.Replication(call.Instance)
+	if ok && r.Holder == s.cfg.Store.ID() { // the call may precede an interim round
+		r = r.Interim()
+	}
 	if !ok || r.Epoch != call.Epoch || r.Receiver() != s.cfg.Store.ID() {
 		return errOutdated()
 	}

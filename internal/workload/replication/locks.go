@@ -29,6 +29,14 @@ func (l *locks) lockForVerification(ctx context.Context, id string, preempt bool
 	return l.lockInterruptibly(ctx, id+"/verify", preempt)
 }
 
+// lockForSeeds is lockForRound for a third lock of the instance, which does not delay its interim rounds. It is taken before the
+// instance's lock.
+func (l *locks) lockForSeeds(ctx context.Context, id string) (_ context.Context, unlock func(), err error) {
+	return l.lockInterruptibly(ctx, seedKey(id), false)
+}
+
+func seedKey(id string) string { return id + "/seed" }
+
 func (l *locks) lockInterruptibly(ctx context.Context, key string, preempt bool) (_ context.Context, unlock func(), err error) {
 	held, cancel := context.WithCancelCause(ctx)
 	release, err := l.table.Wait(ctx, key, lock.Request{Mode: lock.Exclusive, Preempt: preempt, Interrupt: func() { cancel(errInterrupted) }})
@@ -41,7 +49,22 @@ func (l *locks) lockInterruptibly(ctx context.Context, key string, preempt bool)
 
 // lock takes an instance's lock after any round in progress.
 func (l *locks) lock(ctx context.Context, id string) (unlock func(), err error) {
-	return l.table.Wait(ctx, id, lock.Request{Mode: lock.Exclusive})
+	return l.lockFirmly(ctx, id, false)
+}
+
+// lockFirmly takes an instance's lock, and interrupts a seed. The next seed waits for that lock.
+func (l *locks) lockFirmly(ctx context.Context, id string, preempt bool) (unlock func(), err error) {
+	unlock, err = l.table.Wait(ctx, id, lock.Request{Mode: lock.Exclusive, Preempt: preempt})
+	if err != nil {
+		return nil, err
+	}
+	unlockSeeds, err := l.table.Wait(ctx, seedKey(id), lock.Request{Mode: lock.Exclusive, Preempt: true})
+	if err != nil {
+		unlock()
+		return nil, err
+	}
+	unlockSeeds()
+	return unlock, nil
 }
 
 // preempt is lock that interrupts the round and the verification in progress.
@@ -51,7 +74,7 @@ func (l *locks) preempt(ctx context.Context, id string) (unlock func(), err erro
 		return nil, err
 	}
 	unlock()
-	return l.table.Wait(ctx, id, lock.Request{Mode: lock.Exclusive, Preempt: true})
+	return l.lockFirmly(ctx, id, true)
 }
 
 // PauseRounds interrupts this member's part of a round or a verification of an instance, and waits for the end of both. No round

@@ -25,12 +25,13 @@ const (
 type RoundCall struct {
 	Instance string                `json:"instance"`
 	Epoch    uint64                `json:"epoch"`
+	Kind     RoundKind             `json:"kind,omitempty"`
 	Content  *state.ReplicaContent `json:"content"`
 	// Memory is that of the state.ReplicaRound.
 	Memory int64 `json:"memory,omitempty"`
 }
 
-// Receive is the holder's end of a round. It closes conn, commits the round, and deletes the earlier ones.
+// Receive is the holder's end of a round. It closes conn and, unless the round is a seed, commits it and deletes the earlier ones.
 func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWriteCloser) error {
 	ctx, unlock, err := s.locks.lockForRound(ctx, call.Instance)
 	if err != nil {
@@ -46,7 +47,7 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	capturedAt := s.cfg.Now() // the owner captures the volumes only after this end has spoken
 	result, err := s.cfg.Storage.Receive(ctx, conn, in)
 	s.recordReceived(ctx, r.Instance, err)
-	if err != nil {
+	if err != nil || call.Kind == roundSeed {
 		return err
 	}
 	if err := s.cfg.Failpoint.At(PointReceived); err != nil {
@@ -64,7 +65,8 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	} else if r.Protection.Auto {
 		round.Obstacle = s.Obstacle(ctx, view, r)
 	}
-	if err := s.report(ctx, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Round: round}); err != nil {
+	outcome := state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Round: round, Interim: call.Kind == roundInterim}
+	if err := s.report(ctx, outcome); err != nil {
 		return err
 	}
 	// The result may have been ignored. No other can be accepted after it, because this member proposes them under the lock.
@@ -95,6 +97,9 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (*state.Replicat
 		return nil, in, err
 	}
 	r, ok := view.Replication(call.Instance)
+	if ok {
+		r, ok = call.Kind.rowFor(view.View, r)
+	}
 	if !ok || r.Epoch != call.Epoch || r.Receiver() != s.cfg.Store.ID() || call.Content == nil {
 		return nil, in, errOutdated()
 	}

@@ -71,6 +71,7 @@ func (c *scheduler) scanReplications(ctx context.Context, view *state.View) {
 			c.wantStep(ctx, "review", r.Instance, func(ctx context.Context) error { return c.review(ctx, r.Instance) })
 		}
 		containerRan[r.Instance] = c.containerRan[r.Instance]
+		c.wantInterimRound(ctx, view, r)
 		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); c.isReviewDue(view, r, a) {
 			assign = append(assign, a)
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
@@ -113,7 +114,16 @@ func (c *scheduler) wantRound(ctx context.Context, view *state.View, r *state.Re
 		c.jobs.Expedite(job) // also if a round is in progress, which has captured the volumes earlier
 	}
 	containerRan[r.Instance] = running
-	c.jobs.Want(ctx, c.pass, job, roundVersionOf(view, r), func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r) })
+	c.jobs.Want(ctx, c.pass, job, roundVersionOf(view, r), func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r, "") })
+}
+
+// wantInterimRound starts an interim round if that is due. The first continues the schedule of the earlier rounds.
+func (c *scheduler) wantInterimRound(ctx context.Context, view *state.View, r *state.Replication) {
+	if !view.HasInterimRounds(r) || r.Last.CapturedAt.Before(r.Since) && !c.pass.IsDue(r.Last.CapturedAt.Add(r.Interval)) {
+		return
+	}
+	c.jobs.Want(ctx, c.pass, controller.Job{Kind: "interim round", ID: r.Instance}, roundVersionOf(view, r),
+		func(ctx context.Context) (time.Time, error) { return c.scheduledRound(ctx, r, roundInterim) })
 }
 
 // A roundVersion has the settings whose change starts a round at once.

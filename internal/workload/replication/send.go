@@ -32,8 +32,8 @@ const (
 )
 
 // scheduledRound runs a round, and returns when the next one is due.
-func (s *Service) scheduledRound(ctx context.Context, r *state.Replication) (due time.Time, err error) {
-	_, took, err := s.round(ctx, r.Instance, nil, nil)
+func (s *Service) scheduledRound(ctx context.Context, r *state.Replication, kind RoundKind) (due time.Time, err error) {
+	_, took, err := s.round(ctx, r.Instance, roundOptions{kind: kind})
 	now := time.Now()
 	if errors.Is(err, errInterrupted) {
 		return now.Add(time.Second), nil
@@ -56,7 +56,7 @@ func (s *Service) Sync(ctx context.Context, id string, progress func(string)) er
 		return err
 	}
 	s.prepareRequest(ctx, id)
-	_, _, err := s.round(ctx, id, nil, progress)
+	_, _, err := s.round(ctx, id, roundOptions{progress: progress})
 	if errors.Is(err, errInterrupted) {
 		return api.Errorf(api.Conflict, "The round was interrupted by another operation on the instance").WithHint("see incus replica list, then try again")
 	}
@@ -73,7 +73,7 @@ func (s *Service) CompleteReplica(ctx context.Context, id string, progress func(
 	if i, _ := view.Instance(id); r.NextHolder == "" && r.Last != nil && r.Last.Content.Equal(view.ReplicaContentOf(i)) {
 		return nil
 	}
-	_, _, err := s.round(ctx, id, nil, progress)
+	_, _, err := s.round(ctx, id, roundOptions{progress: progress})
 	return err
 }
 
@@ -117,28 +117,31 @@ func (s *Service) throttle(ctx context.Context, id string) {
 	}
 }
 
-// round is the owner's end of a round. verify may be nil. took is the duration of the transfer.
-func (s *Service) round(ctx context.Context, id string, verify *storage.Verification, progress func(string)) (result storage.Round, took time.Duration, err error) {
+// committedRound sends a round under the instance's lock, waits for its commit, and deletes the earlier checkpoints.
+func (s *Service) committedRound(ctx context.Context, id string, o roundOptions) (result storage.Round, took time.Duration, err error) {
 	ctx, unlock, err := s.locks.lockForRound(ctx, id)
 	if err != nil {
 		return result, 0, err
 	}
 	defer unlock()
 	defer func() { err = interrupted(ctx, err) }()
+	if o.seeds != nil { // no interim round can delete their checkpoints any more
+		o.seeds.Release()
+	}
 	free, err := s.takeSlot(ctx, id)
 	if err != nil {
 		return result, 0, err
 	}
 	begun := time.Now()
-	r, out, result, err := s.send(ctx, id, verify, progress)
+	r, out, result, err := s.send(ctx, id, o)
 	free()
 	took = time.Since(begun)
 	if err == nil {
 		err = s.awaitCommit(ctx, r, result.Number)
 	}
 	if err != nil {
-		if r != nil && ctx.Err() == nil && !errors.Is(err, errInterrupted) && s.isCurrent(r) {
-			_ = s.report(ctx, state.RoundResult{Instance: id, Epoch: r.Epoch, Rounds: r.Rounds, Failure: api.AsError(err).Message}) // the next round reports again
+		if o.kind != roundInterim { // the row has the failure of the next holder
+			s.reportFailure(ctx, r, err)
 		}
 		return result, took, err
 	}
@@ -161,11 +164,22 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-// isCurrent reports whether a round could still run for a row. If not, its failure is a consequence, and not worth a report.
-func (s *Service) isCurrent(r *state.Replication) bool {
+// reportFailure records why a round has failed, if it has, and was attempted for r. If no round could run for that row any more,
+// the failure is a consequence, and not worth a report.
+func (s *Service) reportFailure(ctx context.Context, r *state.Replication, failure error) {
+	if failure == nil || r == nil || ctx.Err() != nil || errors.Is(failure, errInterrupted) {
+		return
+	}
 	view := s.cfg.Store.Local()
 	now, ok := view.Replication(r.Instance)
-	return ok && now.Epoch == r.Epoch && view.CheckRound(now) == nil
+	if !ok || now.Epoch != r.Epoch || view.CheckRound(now) != nil {
+		return
+	}
+	result := state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Failure: api.AsError(failure).Message}
+	if r.NextHolder != "" { // interim rounds may have been committed meanwhile
+		result.Rounds = now.Rounds
+	}
+	_ = s.report(ctx, result) // the next round reports again
 }
 
 // isRepetition reports whether a round has ended in the checkpoints of the last one, so that there are none to delete.
@@ -188,12 +202,15 @@ func (s *Service) takeSlot(ctx context.Context, id string) (free func(), err err
 }
 
 // readReady returns the replication of an instance of this member from a linearizable read, or why no round can begin.
-func (s *Service) readReady(ctx context.Context, id string) (*state.View, *state.Replication, error) {
+func (s *Service) readReady(ctx context.Context, id string, kind RoundKind) (*state.View, *state.Replication, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	r, ok := view.Replication(id)
+	if ok {
+		r, ok = kind.rowFor(view.View, r)
+	}
 	switch {
 	case !ok || r.Owner != s.cfg.Store.ID():
 		return nil, nil, errInterrupted
@@ -230,10 +247,10 @@ func (s *Service) countProgress(r *state.Replication, progress func(string)) fun
 }
 
 // send transfers a round. The row is nil if the round was not attempted.
-func (s *Service) send(ctx context.Context, id string, verify *storage.Verification, progress func(string)) (
+func (s *Service) send(ctx context.Context, id string, o roundOptions) (
 	r *state.Replication, out storage.Outgoing, result storage.Round, err error,
 ) {
-	view, r, err := s.readReady(ctx, id)
+	view, r, err := s.readReady(ctx, id, o.kind)
 	if err != nil {
 		return nil, out, result, err
 	}
@@ -241,11 +258,11 @@ func (s *Service) send(ctx context.Context, id string, verify *storage.Verificat
 		return r, out, result, err
 	}
 	i, _ := view.Instance(id)
-	call := RoundCall{Instance: id, Epoch: r.Epoch, Content: view.ReplicaContentOf(i), Memory: s.instances.MemoryUsage(id)}
+	call := RoundCall{Instance: id, Epoch: r.Epoch, Kind: o.kind, Content: view.ReplicaContentOf(i), Memory: s.instances.MemoryUsage(id)}
 	if out, err = s.outgoing(view, call); err != nil {
 		return r, out, result, err
 	}
-	out.Progress, out.Verify = s.countProgress(r, progress), verify
+	out.Progress, out.Verify, out.Retention = s.countProgress(r, o.progress), o.verify, o.seeds
 	holder, _ := view.Member(r.Receiver())
 	conn, err := s.dial(ctx, holder, RoundPath, call)
 	if err == nil {

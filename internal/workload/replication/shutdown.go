@@ -30,6 +30,7 @@ func (s *Service) SendLastRounds(ctx context.Context, progress func(string)) {
 	byReceiver, count := map[string][]*state.Instance{}, 0
 	for _, r := range view.ReplicationsOn(s.cfg.Store.ID()) {
 		if i, ok := view.Instance(r.Instance); ok && r.Owner == s.cfg.Store.ID() && r.Holder != "" {
+			r, _ = lastRoundKind(view.View, r.Instance).rowFor(view.View, r)
 			byReceiver[r.Receiver()] = append(byReceiver[r.Receiver()], i)
 			count++
 		}
@@ -45,6 +46,14 @@ func (s *Service) SendLastRounds(ctx context.Context, progress func(string)) {
 		receivers.Go(func() { s.sendLastRoundsTo(ctx, receiver, all) })
 	}
 	receivers.Wait()
+}
+
+// lastRoundKind prefers the holder, because the next holder may lack most of the data.
+func lastRoundKind(view *state.View, id string) RoundKind {
+	if r, ok := view.Replication(id); ok && view.HasInterimRounds(r) {
+		return roundInterim
+	}
+	return ""
 }
 
 // sendLastRoundsTo sends the instances that the shutdown has stopped first, because they have the unreplicated writes.
@@ -98,7 +107,7 @@ func (s *Service) lastRound(ctx context.Context, id string) error {
 	}
 	unlock()
 	for range lastRoundAttempts {
-		_, _, err = s.round(ctx, id, nil, nil)
+		_, _, err = s.round(ctx, id, roundOptions{kind: lastRoundKind(s.cfg.Store.Local().View, id)})
 		if r, ok := s.cfg.Store.Local().Replication(id); !ok || r.Owner != s.cfg.Store.ID() {
 			return nil // it has moved away, or has been deleted
 		}

@@ -106,7 +106,7 @@ func (s *Service) verify(ctx context.Context, id string, v verifier) (difference
 			return "", ctx.Err()
 		}
 	}
-	view, r, err := s.readReady(ctx, id)
+	view, r, err := s.readReady(ctx, id, "")
 	if err != nil || !v.requested && time.Now().Before(r.Verification.Due) {
 		return "", err
 	}
@@ -220,7 +220,7 @@ func (v *verifier) keepDisputed(ctx context.Context) error {
 
 // scrub compares one volume, and reports whether that has left nothing for a round to compare.
 func (v *verifier) scrub(ctx context.Context, parent string) (complete bool, err error) {
-	view, r, err := v.readReady(ctx, v.row.Instance)
+	view, r, err := v.readReady(ctx, v.row.Instance, "")
 	if err != nil {
 		return false, err
 	}
@@ -261,7 +261,7 @@ func (v *verifier) verifyInRounds(ctx context.Context, volumes int) error {
 			return err
 		}
 		var result storage.Round
-		result, _, err = v.round(ctx, v.row.Instance, v.seen, v.progress)
+		result, _, err = v.round(ctx, v.row.Instance, roundOptions{verify: v.seen, progress: v.progress})
 		if err == nil && !result.Verified {
 			err = api.Errorf(api.Conflict, "Files of the instance were changed from outside during the verification").
 				WithHint("end file transfers and mounts of its volumes, then try again")
