@@ -48,6 +48,8 @@ type Protection struct {
 	Draining bool `json:"draining,omitempty"`
 	// Unconfirmed is the ID of a member whose takeover a recovery or a restore may have forgotten; see View.Unconfirmed.
 	Unconfirmed string `json:"unconfirmed,omitempty"`
+	// Suspended ends with the next round, and is set from command version 6 on.
+	Suspended Suspension `json:"suspended,omitempty"`
 }
 
 // Lease returns the replicated part of the instance's lease.
@@ -101,11 +103,11 @@ func (v *View) FailoverIsPaused() bool {
 // rejects a new escape.
 func (tx *readTx) followProtection(r *Replication, i *Instance, config map[string]string,
 	devices map[string]map[string]string, strict bool) error {
-	p, before := &r.Protection, r.Protection.Escape
+	p, before := &r.Protection, r.Protection
 	p.Auto = config[ReplicationFailover] == "auto"
 	p.MaxAge, p.Escape = 0, ""
 	if !p.Auto {
-		p.Problem = ""
+		p.Problem, p.Suspended = "", ""
 		return nil
 	}
 	p.MaxAge, _ = time.ParseDuration(config[ReplicationMaxAge])
@@ -114,8 +116,11 @@ func (tx *readTx) followProtection(r *Replication, i *Instance, config map[strin
 	} else if strict && p.MaxAge < 2*r.Interval {
 		return badRequest("%s of instance %q must be at least twice its %s", ReplicationMaxAge, i.Name, ReplicationInterval)
 	}
+	if p.Suspended == SuspendedByAge && p.MaxAge > before.MaxAge {
+		p.Suspended = ""
+	}
 	p.Escape = tx.view().findEscape(i.Project, config, devices)
-	if strict && p.Escape != "" && p.Escape != before {
+	if strict && p.Escape != "" && p.Escape != before.Escape {
 		return errEscape(i, p.Escape)
 	}
 	return nil

@@ -18,7 +18,10 @@ const (
 
 const KindLeaseChange = "lease.change"
 
-var failoverLeaseCommands = []command{declare(KindLeaseChange, FeatureFailover, applyLeaseChanges, requireAdmin)}
+var failoverLeaseCommands = []command{
+	declare(KindLeaseChange, FeatureFailover, applyLeaseChanges, requireAdmin),
+	declare(KindFailoverSuspend, FeatureSuspensions, applyFailoverSuspend, requireAdmin),
+}
 
 // LeaseChanges is the body of "lease.change". Changes that do not apply are ignored.
 type LeaseChanges struct {

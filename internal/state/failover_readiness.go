@@ -49,9 +49,10 @@ func (v *View) OwnerIsEvacuated(r *Replication) bool {
 	return ok && !owner.RunsInstances()
 }
 
-// CheckClaim reports why the holder must not begin to take over an armed instance at this time. The holder's clock has dated
-// the replica, so only the holder enforces its maximum age: a leader with a wrong clock must not prevent a takeover.
-func (v *View) CheckClaim(r *Replication, now time.Time) error {
+// CheckClaim reports why the holder must not begin to take over an instance whose owner has failed at a time. That time counts
+// only before FeatureSuspensions. The holder's clock has dated the replica, so Apply does not compare it: a leader with a wrong
+// clock must not prevent a takeover.
+func (v *View) CheckClaim(r *Replication, failedAt time.Time) error {
 	if err := v.checkTakeOver(r); err != nil {
 		return err
 	}
@@ -60,16 +61,25 @@ func (v *View) CheckClaim(r *Replication, now time.Time) error {
 			return api.Errorf(api.Conflict, "%s", obstacle)
 		}
 	}
-	if now.Sub(r.Last.CapturedAt) > r.Protection.MaxAge && !r.Protection.Claimed && !r.Protection.Awaiting {
-		return api.Errorf(api.Conflict, "the replica is older than %s (%s)", ReplicationMaxAge, r.Protection.MaxAge)
+	if !v.Has(FeatureSuspensions) && r.IsTooOld(failedAt) && !r.Protection.Claimed && !r.Protection.Awaiting {
+		return api.Errorf(api.Conflict, "%s", SuspendedByAge.describe(r))
 	}
 	return nil
+}
+
+// IsTooOld reports whether the replica of an instance with automatic failover exceeds replication.max_age at a time.
+func (r *Replication) IsTooOld(now time.Time) bool {
+	age, _ := r.Age(now)
+	return r.Protection.Auto && age > r.Protection.MaxAge
 }
 
 func (v *View) checkTakeOver(r *Replication) error {
 	obstacle := v.FailoverObstacle(r)
 	if obstacle == "" && v.Has(FeatureReadiness) {
 		obstacle = v.HolderObstacle(r)
+	}
+	if obstacle == "" && r.Protection.Suspended != "" {
+		obstacle = r.Protection.Suspended.describe(r)
 	}
 	if obstacle != "" {
 		return api.Errorf(api.Conflict, "%s", obstacle)

@@ -155,6 +155,14 @@ func (v *View) UnavailablePool(r *Replication, member string) (name string, fail
 	return name, false
 }
 
+// IsDownForPool reports whether the container of a replicated instance cannot run on its owner for lack of a pool. If a pool only
+// cannot be mounted, the container may still be running from it until its start has failed.
+func (v *View) IsDownForPool(r *Replication) bool {
+	i, _ := v.Instance(r.Instance)
+	pool, failed := v.UnavailablePool(r, r.Owner)
+	return failed || pool != "" && i.Failure != ""
+}
+
 // CheckNoHandoverDue fails if an instance has automatic failover, and one of its pools is unavailable on its owner.
 func (v *View) CheckNoHandoverDue(i *Instance) error {
 	r, ok := v.Replication(i.ID)

@@ -105,7 +105,7 @@ func applyReplicaReport(tx *transaction, b *ReplicaReport) (any, error) {
 			if r.Review.Open { // the round has replaced the earlier checkpoints
 				tx.completeReview(&next, r.Receiver())
 			}
-			next.Recovered = false
+			next.Recovered, next.Protection.Suspended = false, ""
 			if r.NextHolder != "" {
 				tx.replaceHolder(&next, r.NextHolder)
 			}

@@ -42,7 +42,11 @@ func (h *Holder) Renew(ctx context.Context, owner string, request guard.Renewal)
 	defer h.mu.Unlock()
 	h.heard[owner], h.seen[owner] = time.Now(), true
 	view := h.cfg.Store.Local()
+	for _, id := range request.Read {
+		h.checkAge(view.View, owner, id)
+	}
 	for id, seq := range request.Promise {
+		h.checkAge(view.View, owner, id)
 		if row, _ := view.Lease(id); row.Owner == owner && !(row.Claimed && row.Seq > seq) && h.holderOf(id).Promise(seq) {
 			answer.Promised[id] = row.Seq
 		}

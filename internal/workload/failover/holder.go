@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/controller"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
 )
@@ -20,6 +21,8 @@ type Holder struct {
 	started time.Time
 	// retiring says that the host is shutting down, and could not start an instance.
 	retiring *atomic.Bool
+	// suspended wakes commitSuspensions.
+	suspended controller.Signal
 
 	// The next three fields belong to pass. armed has the time since which a lease is known to be armed, and draining that
 	// since which no promise is given to a former owner, by instance ID. saved has the claims as they are on disk.
@@ -33,13 +36,16 @@ type Holder struct {
 	seen       map[string]bool
 	graceBegun time.Time
 	// holders has the instances that this member has claimed, by ID.
-	holders map[string]*lease.Holder
+	holders     map[string]*lease.Holder
+	suspensions suspensions
 }
 
 func newHolder(cfg Config, retiring *atomic.Bool) *Holder {
 	h := &Holder{cfg: cfg, started: time.Now(), retiring: retiring, heard: map[string]time.Time{}, holders: map[string]*lease.Holder{}}
 	h.seen = map[string]bool{}
 	h.restoreMemory()
+	h.suspended, h.suspensions.Pending = controller.NewSignal(), map[string]state.SuspensionReport{}
+	cfg.readRecord(suspensionsPath(cfg.Dir), &h.suspensions)
 	var err error
 	if h.saved, err = readClaims(cfg.Dir); err != nil {
 		cfg.Log.Error("ignoring damaged records of failover claims", "err", err)
@@ -126,7 +132,8 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 
 // wants reports whether this member should take over an instance, apart from the grace period. The caller holds h.mu.
 func (h *Holder) wants(view *state.View, r *state.Replication, failed map[string]bool) bool {
-	return failed[r.Owner] && !h.retiring.Load() && h.isSilent(r) && view.CheckClaim(r, h.cfg.Now()) == nil
+	failedAt := h.cfg.Now().Add(-r.Protection.Timeout.Silence())
+	return failed[r.Owner] && !h.retiring.Load() && h.isSilent(r) && !h.isSuspended(r) && view.CheckClaim(r, failedAt) == nil
 }
 
 // isDue reports whether a row needs more than promises.

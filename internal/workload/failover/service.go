@@ -77,6 +77,7 @@ func (s *Service) Run(ctx context.Context) {
 	var loops sync.WaitGroup
 	loops.Go(func() { repeat(ctx, s.Holder.cfg, s.Holder.pass) })
 	loops.Go(func() { repeat(ctx, s.Holder.cfg, s.Holder.survey) })
+	loops.Go(func() { s.Holder.commitSuspensions(ctx) })
 	repeat(ctx, s.Owner.cfg, s.Owner.pass)
 	loops.Wait()
 	s.Owner.disconnect()

@@ -13,18 +13,13 @@ import (
 // wantHandover takes over a protected instance whose pool is unavailable on its owner. The holder does that, because the disk of
 // the owner's database may have failed too. As after a manual takeover, the container starts when the owner's lease has expired.
 //
-// If a pool only cannot be mounted, the container may still be running from it, and disks may appear late after a boot. The holder
-// then waits for the start to fail, and for the grace period.
+// If a pool only cannot be mounted, the holder waits for the grace period, because disks may appear late after a boot.
 func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state.Replication, unmounted map[string]time.Time) {
-	if !r.Protection.Armed {
+	if !r.Protection.Armed || !view.IsDownForPool(r) || !view.Has(state.FeaturePoolFailures) {
 		return
 	}
 	pool, failed := view.UnavailablePool(r, r.Owner)
 	i, _ := view.Instance(r.Instance)
-	mayBeRunning := !failed && i.Failure == ""
-	if pool == "" || mayBeRunning || !view.Has(state.FeaturePoolFailures) {
-		return
-	}
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
 	since := unmounted[r.Instance]
 	if !failed && !c.pass.IsDue(since.Add(view.FailoverGrace())) {
