@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"crypto/tls"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -30,6 +31,19 @@ func (d *Daemon) openFailover() {
 		Own:  func() *tls.Certificate { return d.keys.ServerTLS() },
 		Peer: d.peers.To, Names: d.names,
 	})
+}
+
+// withdrawReleasedAddresses removes the floating addresses of the instances that a shutdown has released. The host may stay up.
+func (d *Daemon) withdrawReleasedAddresses(ctx context.Context) {
+	isReleased := func(r *state.Replication) bool { return r.Protection.Released }
+	if !slices.ContainsFunc(d.current.Local().ReplicationsOn(d.current.ID()), isReleased) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	if err := d.forwarder.Apply(ctx); err != nil {
+		d.log.Warn("cannot withdraw the floating addresses of the protected instances", "err", err)
+	}
 }
 
 func (d *Daemon) hostLinks(container string) (links []guard.Link, err error) {

@@ -43,7 +43,8 @@ func (d *Daemon) abort(err error) {
 }
 
 // StopContainers evacuates or stops the containers of this server for a host shutdown; see instances.Service.Shutdown.
-// It then brings their replicas up to date. The daemon accepts no new work any more. An operation reports the progress to clients.
+// It then brings their replicas up to date, and leaves the protected ones to their holders. The daemon accepts no new work any
+// more. An operation reports the progress to clients.
 func (d *Daemon) StopContainers(ctx context.Context) {
 	d.stopping.Store(true)
 	d.containersStopped.Store(true)
@@ -63,7 +64,8 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 			progress(text)
 		}
 		d.instances.Shutdown(ctx, report)
-		d.replication.SendLastRounds(ctx, report)
+		d.replication.SendLastRounds(ctx, report, d.failover.Release)
+		d.withdrawReleasedAddresses(ctx)
 		return nil
 	})
 	if err != nil {

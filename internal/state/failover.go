@@ -16,6 +16,11 @@ const (
 
 	// PromotedByFailover is the cause of a Promotion that has followed a claim.
 	PromotedByFailover = "failover"
+	// PromotedByShutdown is the cause of a Promotion that has followed a release.
+	PromotedByShutdown = "shutdown"
+
+	// ReleaseGrace is how long the holder of a released instance waits for the owner to return.
+	ReleaseGrace = time.Minute
 
 	// By default a replica may be defaultMaxRounds intervals old, and at least minDefaultMaxAge.
 	defaultMaxRounds = 10
@@ -41,7 +46,10 @@ type Protection struct {
 	// Awaiting says that the holder would have claimed the instance, but waits for the owner to boot after a power failure of
 	// all members. It ends with the next change of the lease, and is set from command version 4 on.
 	Awaiting bool `json:"awaiting,omitempty"`
-	// Problem is why the owner cannot fence the instance.
+	// Released says that the owner has stopped the container for a shutdown, has completed a round since, and starts it only after a
+	// change of the lease. It ends with that change, and is set from command version 6 on.
+	Released bool `json:"released,omitempty"`
+	// Problem is why the owner cannot fence the instance, or has shut down without releasing it.
 	Problem string `json:"problem,omitempty"`
 	// Draining says that the instance was armed when it was promoted without a claim, or its holder was recovered. It must not
 	// start before the former owner's lease has expired.
@@ -61,6 +69,7 @@ func (r *Replication) Lease() lease.Row {
 func (r *Replication) setLease(row lease.Row) {
 	p := &r.Protection
 	p.Awaiting = p.Awaiting && p.Seq == row.Seq
+	p.Released = p.Released && p.Seq == row.Seq
 	p.Seq, p.Armed, p.Claimed, p.Timeout = row.Seq, row.Armed, row.Claimed, row.Timeout
 }
 
@@ -107,7 +116,7 @@ func (tx *readTx) followProtection(r *Replication, i *Instance, config map[strin
 	p.Auto = config[ReplicationFailover] == "auto"
 	p.MaxAge, p.Escape = 0, ""
 	if !p.Auto {
-		p.Problem, p.Suspended = "", ""
+		p.Problem, p.Suspended, p.Released = "", "", false
 		return nil
 	}
 	p.MaxAge, _ = time.ParseDuration(config[ReplicationMaxAge])
@@ -147,6 +156,7 @@ func (tx *transaction) raiseLeaseSeq(seq uint64) {
 // The owner may have a lease for any Timeout that the survivor has known; see lease.Extend.
 func (r *Replication) forgetLease(survivor string, longest lease.Timeout) {
 	r.Protection.Seq += forgottenChanges
+	r.Protection.Released = false
 	if r.Protection.Armed && r.Holder == survivor { // it can be promoted while the owner's lease lasts
 		r.Protection.Draining, r.Protection.Timeout = true, longest
 	}

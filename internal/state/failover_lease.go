@@ -1,6 +1,8 @@
 package state
 
 import (
+	"slices"
+
 	"incusd/api"
 	"incusd/internal/state/lease"
 )
@@ -14,6 +16,10 @@ const (
 	LeaseConfirm lease.Verb = "confirm"
 	// LeaseAwait is lease.Cancel that sets Protection.Awaiting. Only the holder may propose it.
 	LeaseAwait lease.Verb = "await"
+	// LeaseRelease sets Protection.Released on a disarmed lease, and keeps its sequence number. Only the owner may propose it.
+	LeaseRelease lease.Verb = "release"
+	// LeaseAdopt promotes the replica of a released instance. Only the holder may propose it.
+	LeaseAdopt lease.Verb = "adopt"
 )
 
 const KindLeaseChange = "lease.change"
@@ -39,6 +45,9 @@ type LeaseChange struct {
 }
 
 func (b *LeaseChanges) requires() Feature {
+	if slices.ContainsFunc(b.Changes, func(c LeaseChange) bool { return c.Verb == LeaseRelease || c.Verb == LeaseAdopt }) {
+		return FeatureCleanShutdown
+	}
 	for _, c := range b.Changes {
 		if c.Timeout != lease.DefaultTimeout || c.Verb == lease.Shorten || c.Verb == lease.Extend || c.Verb == LeaseAwait {
 			return FeatureFailoverTiming
@@ -87,6 +96,14 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 			return tx.promoteReplica(r, PromotedByFailover)
 		}
 		return nil
+	case LeaseRelease:
+		accepted = tx.has(FeatureCleanShutdown) && member == r.Owner && !r.Protection.Armed && view.MayRelease(r)
+		event, next.Protection.Released, next.Protection.Problem = "failover-released", true, ""
+	case LeaseAdopt:
+		if r.Protection.Released && member == r.Holder && view.checkTakeOver(r) == nil {
+			return tx.promoteReplica(r, PromotedByShutdown)
+		}
+		return nil
 	case LeaseDisarm:
 		row = r.Lease().Assign(r.Owner, r.Holder)
 		accepted = true
@@ -103,6 +120,9 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 	next.setLease(row)
 	if c.Verb == LeaseAwait {
 		next.Protection.Awaiting = true
+	}
+	if next.Protection.Released != r.Protection.Released { // floating addresses follow that
+		tx.topics |= topicEntities
 	}
 	replicationTable.put(tx, &next)
 	if event != "" {

@@ -42,6 +42,16 @@ func (v *View) MayArm(r *Replication) bool {
 	return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == "" && v.HolderObstacle(r) == "" && !v.awaitsReadiness(r)
 }
 
+// MayRelease reports whether an owner that shuts down should leave an instance to its holder. An evacuation, as in a rollout, has
+// already moved the instances that are to move.
+func (v *View) MayRelease(r *Replication) bool { return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == "" }
+
+// IsReleased reports whether the owner of an instance has left it to the holder; see Protection.Released.
+func (v *View) IsReleased(instance string) bool {
+	r, ok := v.Replication(instance)
+	return ok && r.Protection.Released
+}
+
 // OwnerIsEvacuated reports whether an instance's member runs no instances. That is a reason for the owner to disarm, but no
 // obstacle to a claim, because healing evacuates a member that has failed.
 func (v *View) OwnerIsEvacuated(r *Replication) bool {

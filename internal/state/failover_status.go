@@ -19,7 +19,7 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 		return api.FailoverClaimed, ""
 	case v.FailoverIsPaused() && !unconfirmed:
 		return api.FailoverPaused, ""
-	case (!i.Running || v.OwnerIsEvacuated(r)) && !unconfirmed && len(v.Members()) >= minFailoverMembers:
+	case (!i.Running || v.OwnerIsEvacuated(r) && !p.Released) && !unconfirmed && len(v.Members()) >= minFailoverMembers:
 		return api.FailoverInactive, ""
 	}
 	if err := v.CheckClaim(r, now); err != nil {
@@ -31,6 +31,8 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 		return api.FailoverUnprotected, p.Problem
 	case holder.unavailable():
 		return api.FailoverUnprotected, "the holder of the replica is offline"
+	case p.Released:
+		return api.FailoverClaimed, "the owner has shut down after its last round; the holder takes over unless it is back within a minute"
 	case !v.keepsQuorumWithout(r.Owner):
 		return api.FailoverUnprotected, "the cluster would have no quorum without the owner"
 	case !p.Armed && (!hasOwner || owner.unavailable()):

@@ -50,7 +50,7 @@ type SuspensionReport struct {
 func applyFailoverSuspend(tx *transaction, b *FailoverSuspend) (any, error) {
 	for _, id := range slices.Sorted(maps.Keys(b.Instances)) {
 		r, ok := replicationTable.get(tx.Txn, primary, id)
-		if ok && r.Protection.Auto && r.Rounds == b.Instances[id].Rounds {
+		if ok && r.Protection.Auto && !r.Protection.Released && r.Rounds == b.Instances[id].Rounds {
 			next := *r
 			next.Protection.Suspended = b.Instances[id].Cause
 			replicationTable.put(tx, &next)

@@ -128,6 +128,7 @@ func (tx *readTx) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRoun
 	c := round.Content
 	switch {
 	case tx.cmd.Origin != "" && tx.cmd.Origin != r.Receiver(), r.Holder == "",
+		r.Protection.Released, // a change of the holder would end the release
 		c == nil, len(c.Volumes) == 0, c.Volumes[0].Parent != r.Instance,
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
 		isCleaning(tx.Txn, r, r.Receiver()):
@@ -148,6 +149,8 @@ func (v *View) CheckRound(r *Replication) error {
 		return ErrInstanceBusy("create")
 	case r.Holder == "":
 		return api.Errorf(api.Unavailable, "No member can hold the replica of instance %q", i.Name).WithHint("see incus replica list")
+	case r.Protection.Released:
+		return api.Errorf(api.Conflict, "The owner of instance %q has shut down", i.Name).WithHint("see incus replica list")
 	}
 	m, moving := moveOf(v.txn, i.ID)
 	besideMove := moving && m.Phase == MoveCopying && v.HasRoundsDuringMoves()

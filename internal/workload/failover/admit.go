@@ -3,6 +3,7 @@ package failover
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"incusd/api"
@@ -39,6 +40,9 @@ func isExpired(s guard.Status) bool { return !s.Allowed() || s.Seq == 0 && !s.Kn
 // Admit returns when the container of an instance may start or resume, and fails with api.NoQuorum if it has no lease. With
 // force it may run without one, although another member may be running it.
 func (o *Owner) Admit(ctx context.Context, i *state.Instance, force bool) error {
+	if err := o.reclaim(ctx, i); err != nil && (!force || !errors.Is(err, api.NoQuorum) || o.retiring.Load()) {
+		return err
+	}
 	view := o.cfg.Store.Local().View
 	r, replicated := view.Replication(i.ID)
 	if replicated && r.Protection.Draining {
@@ -103,7 +107,15 @@ func (o *Owner) Plugged(ctx context.Context, id string) error {
 	if s.Fenced && s.Problem != "" {
 		return errors.New("automatic failover: " + s.Problem)
 	}
+	if o.retiring.Load() && slices.Contains(o.releases(), id) { // a start has stalled since before the shutdown
+		return api.Errorf(api.Unavailable, "The host is shutting down")
+	}
 	// The record of an instance is dropped once it has another owner, which a stalled start may not have noticed.
+	return o.checkOwned(id)
+}
+
+// checkOwned fails if the local view shows that another member owns an instance.
+func (o *Owner) checkOwned(id string) error {
 	view := o.cfg.Store.Local()
 	if i, ok := view.Instance(id); ok && view.OwnedByOther(i, o.cfg.Store.ID()) {
 		return api.Errorf(api.NotOwner, "Instance %q belongs to another cluster member", i.Name)

@@ -40,8 +40,12 @@ func bootID() string {
 // prove that, because a member that is itself a container keeps it through a reboot. After a crash the next daemon asks the
 // other members.
 func (h *Holder) SaveMemory() {
+	if h.retiring.Load() {
+		h.recordShutdown()
+		return
+	}
 	m := memory{Boot: bootID(), Seen: h.Seen()}
-	if h.retiring.Load() || len(m.Seen) == 0 {
+	if len(m.Seen) == 0 {
 		return
 	}
 	h.mu.Lock()

@@ -42,6 +42,11 @@ func (h *Holder) Renew(ctx context.Context, owner string, request guard.Renewal)
 	defer h.mu.Unlock()
 	h.heard[owner], h.seen[owner] = time.Now(), true
 	view := h.cfg.Store.Local()
+	for _, id := range request.ShuttingDown {
+		if r, ok := view.Replication(id); ok && r.Owner == owner {
+			h.suspend(view.View, r, state.SuspendedByOwner)
+		}
+	}
 	for _, id := range request.Read {
 		h.checkAge(view.View, owner, id)
 	}

@@ -24,10 +24,11 @@ type Holder struct {
 	// suspended wakes commitSuspensions.
 	suspended controller.Signal
 
-	// The next three fields belong to pass. armed has the time since which a lease is known to be armed, and draining that
-	// since which no promise is given to a former owner, by instance ID. saved has the claims as they are on disk.
-	armed, draining map[string]time.Time
-	saved           claims
+	// The next four fields belong to pass. armed has the time since which a lease is known to be armed, draining that since which
+	// no promise is given to a former owner, and released that since which a quorum has shown a release, by instance ID. saved has
+	// the claims as they are on disk.
+	armed, draining, released map[string]time.Time
+	saved                     claims
 
 	mu sync.Mutex
 	// heard has the last request of each guard, by member ID.
@@ -82,7 +83,7 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 	changes := h.step(view, rows, failed)
 	changes = slices.DeleteFunc(changes, func(c state.LeaseChange) bool { // the host may have changed since its last report
 		r, _ := view.Replication(c.Instance)
-		return c.Verb == lease.TakeOver && h.cfg.Obstacle(ctx, view, r) != ""
+		return (c.Verb == lease.TakeOver || c.Verb == state.LeaseAdopt) && h.cfg.Obstacle(ctx, view, r) != ""
 	})
 	unsaved := h.save(view)
 	if unsaved != nil { // the other changes need no record, and a Cancel lets the promises resume
@@ -101,6 +102,9 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 	for _, c := range changes {
 		if i, _ := view.Instance(c.Instance); c.Verb == lease.Claim || c.Verb == lease.TakeOver {
 			h.cfg.Log.Warn("the owner of a protected instance is silent", "instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID), "step", c.Verb)
+		} else if c.Verb == state.LeaseAdopt {
+			h.cfg.Log.Info("the owner of a protected instance has shut down, and is not back; taking over",
+				"instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID))
 		} else if c.Verb == state.LeaseAwait {
 			h.cfg.Log.Warn("the owner of a protected instance has not booted since all members lost power; waiting for it",
 				"instance", i.Name, "project", i.Project, "member", view.MemberName(i.MemberID), "grace", view.FailoverGrace())
@@ -109,9 +113,10 @@ func (h *Holder) pass(ctx context.Context, view *state.View) (busy bool, err err
 	return true, errors.Join(unsaved, h.cfg.propose(ctx, changes))
 }
 
-// attended returns the rows that this member is the armed holder of, has to drain, or has to confirm.
+// attended returns the rows that this member is the armed holder of, may adopt, has to drain, or has to confirm.
 func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 	member, armed, draining := h.cfg.Store.ID(), map[string]time.Time{}, map[string]time.Time{}
+	released := map[string]time.Time{}
 	for _, r := range view.Replications() {
 		switch p, id := r.Protection, r.Instance; {
 		case p.Armed && r.Holder == member:
@@ -119,6 +124,8 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 			if armed[id].IsZero() {
 				armed[id] = time.Now()
 			}
+		case p.Released && r.Holder == member:
+			released[id] = h.released[id]
 		case p.Draining && r.Owner == member:
 			draining[id] = h.draining[id]
 		case p.Unconfirmed != member:
@@ -126,7 +133,7 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 		}
 		rows = append(rows, r)
 	}
-	h.armed, h.draining = armed, draining
+	h.armed, h.draining, h.released = armed, draining, released
 	return rows
 }
 
@@ -152,7 +159,12 @@ func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[st
 	for _, r := range rows {
 		id, holder := r.Instance, h.holderOf(r.Instance)
 		since, draining := h.draining[id]
+		releasedAt, released := h.released[id]
 		switch {
+		case released && releasedAt.IsZero():
+			h.released[id] = time.Now()
+		case released && time.Since(releasedAt) >= state.ReleaseGrace && !h.retiring.Load() && view.CheckClaim(r, h.cfg.Now()) == nil:
+			changes = append(changes, change(r, state.LeaseAdopt))
 		case draining && since.IsZero():
 			holder.Claim = max(holder.Claim, r.Protection.Seq)
 		case draining && time.Since(since) >= r.Protection.Timeout.Wait():
@@ -175,6 +187,10 @@ func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[st
 // stepArmed returns the next command for an armed lease. The caller holds h.mu.
 func (h *Holder) stepArmed(view *state.View, r *state.Replication, holder *lease.Holder, wanted bool) (lease.Command, bool) {
 	p := r.Protection
+	if wanted && h.mayHaveShutDown(view, r) {
+		h.suspend(view, r, state.SuspendedByCluster)
+		wanted = false
+	}
 	if wanted && h.inGrace(view, r.Owner) {
 		return lease.Command{Verb: state.LeaseAwait, Seq: p.Seq}, !p.Awaiting
 	}

@@ -29,14 +29,21 @@ type Owner struct {
 	// failed has the time of the last Problem, by instance ID.
 	failed map[string]time.Time
 
+	// releasing serializes the changes of released, and of its file.
+	releasing lock.Mutex
+
 	mu sync.Mutex
 	// tracked has every instance that the guard may have a record of. It has the zero Status until the guard has reported.
 	tracked  guard.Report
 	reported time.Time
+	// released has the instances that this host's last shutdown may have released, by ID.
+	released map[string]bool
 }
 
 func newOwner(cfg Config, retiring *atomic.Bool) *Owner {
 	o := &Owner{cfg: cfg, retiring: retiring, tracked: guard.Report{}, failed: map[string]time.Time{}}
+	o.released = map[string]bool{}
+	cfg.readRecord(releasesPath(cfg.Dir), &o.released)
 	ids, err := guard.Recorded(cfg.Dir)
 	if err != nil {
 		cfg.Log.Error("ignoring damaged lease records; protected instances need a quorum to renew", "err", err)
@@ -49,13 +56,14 @@ func newOwner(cfg Config, retiring *atomic.Bool) *Owner {
 
 // pass tells the guard what has changed, which also shows that it is alive, and proposes what is due.
 func (o *Owner) pass(ctx context.Context, view *state.View) (busy bool, err error) {
+	unwithdrawn := o.withdrawReleases(ctx)
 	member := o.cfg.Store.ID()
 	owned := slices.DeleteFunc(view.ReplicationsOn(member), func(r *state.Replication) bool {
 		return r.Owner != member || !r.Protection.Auto && !r.Protection.Armed
 	})
 	if len(owned)+len(o.trackedIDs()) == 0 {
 		o.disconnect()
-		return false, nil
+		return false, unwithdrawn
 	}
 	// Records are created only from a linearizable read: without one, nothing protects against an outdated row.
 	var added []string
@@ -73,7 +81,7 @@ func (o *Owner) pass(ctx context.Context, view *state.View) (busy bool, err erro
 		}
 	}
 	changes, err := o.reconcile(ctx, view, added)
-	return true, errors.Join(unread, err, o.cfg.propose(ctx, changes))
+	return true, errors.Join(unwithdrawn, unread, err, o.cfg.propose(ctx, changes))
 }
 
 // wantsArmed reports whether the lease of an instance should be armed by this member.
@@ -129,27 +137,4 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 		}
 	}
 	return changes, err
-}
-
-// Retire disarms the leases of this member for a shutdown of its host, which is no failure. This daemon arms none again,
-// and takes over no instance.
-func (o *Owner) Retire(ctx context.Context) error {
-	o.retiring.Store(true)
-	ctx, cancel := context.WithTimeout(ctx, 2*storeTimeout)
-	defer cancel()
-	for {
-		view := o.cfg.Store.Local()
-		if !view.Loaded() {
-			return nil
-		}
-		var changes []state.LeaseChange
-		for _, r := range view.ReplicationsOn(o.cfg.Store.ID()) {
-			if s, _ := o.status(r.Instance); r.Owner == o.cfg.Store.ID() && (r.Protection.Armed || s.Seq > r.Protection.Seq) {
-				changes = append(changes, change(r, state.LeaseDisarm))
-			}
-		}
-		if err := o.cfg.propose(ctx, changes); err != nil || len(changes) == 0 {
-			return err
-		}
-	}
 }

@@ -49,6 +49,21 @@ func (h *Holder) checkAge(view *state.View, owner, id string) {
 	}
 }
 
+// recordShutdown is called after Run has returned.
+func (h *Holder) recordShutdown() {
+	record := h.cloneSuspensions()
+	record.ShutDownAt = h.cfg.Now()
+	if err := h.cfg.writeRecord(suspensionsPath(h.cfg.Dir), record); err != nil {
+		h.cfg.Log.Warn("cannot record the shutdown; the next boot treats it as a power failure", "err", err)
+	}
+}
+
+// mayHaveShutDown reports whether a silent owner may have been the last member to shut down, which leaves it nobody to tell. Since
+// the last round, this member has shut down, and all that knew the owner have been off. The caller holds h.mu.
+func (h *Holder) mayHaveShutDown(view *state.View, r *state.Replication) bool {
+	return view.Has(state.FeatureSuspensions) && !h.seen[r.Owner] && !r.Last.CapturedAt.After(h.suspensions.ShutDownAt)
+}
+
 // commitSuspensions saves and proposes the pending suspensions until ctx ends.
 func (h *Holder) commitSuspensions(ctx context.Context) {
 	var saved map[string]state.SuspensionReport

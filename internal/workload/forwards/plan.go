@@ -81,7 +81,7 @@ func anchor(view *state.View, f *state.Forward) (first *state.Instance) {
 	}
 	for _, target := range f.Targets() {
 		switch i, ok := instanceAt(view, f.NetworkID, target); {
-		case !ok:
+		case !ok, view.IsReleased(i.ID): // its host may stay up without a daemon, and would keep the address after the takeover
 		case i.Running:
 			return i
 		case first == nil:

@@ -18,6 +18,8 @@ type Renewal struct {
 	Promise map[string]uint64 `json:"promise,omitempty"`
 	// Read asks for a linearizable read of these rows.
 	Read []string `json:"read,omitempty"`
+	// ShuttingDown comes from the daemon, and has the leases that it could not disarm for a shutdown of its host.
+	ShuttingDown []string `json:"shutting_down,omitempty"`
 }
 
 // An Answer is a member's reply to a Renewal.

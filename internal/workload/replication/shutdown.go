@@ -22,10 +22,13 @@ const (
 	quorumTimeout = 10 * time.Second
 )
 
+// A Releaser runs the last round of an instance, returns its error, and passes the instance on; see failover.Owner.Release.
+type Releaser func(ctx context.Context, id string, lastRound func() error) error
+
 // SendLastRounds runs a round of each instance of this member after a shutdown has stopped the containers, so that a later
 // promotion loses nothing. It gives up on a holder that is unreachable, without a quorum, and after lastRoundsTimeout. It logs the
 // instances whose round has failed.
-func (s *Service) SendLastRounds(ctx context.Context, progress func(string)) {
+func (s *Service) SendLastRounds(ctx context.Context, progress func(string), release Releaser) {
 	view := s.cfg.Store.Local()
 	byReceiver, count := map[string][]*state.Instance{}, 0
 	for _, r := range view.ReplicationsOn(s.cfg.Store.ID()) {
@@ -43,7 +46,7 @@ func (s *Service) SendLastRounds(ctx context.Context, progress func(string)) {
 	defer cancel()
 	var receivers sync.WaitGroup
 	for receiver, all := range byReceiver {
-		receivers.Go(func() { s.sendLastRoundsTo(ctx, receiver, all) })
+		receivers.Go(func() { s.sendLastRoundsTo(ctx, receiver, all, release) })
 	}
 	receivers.Wait()
 }
@@ -57,7 +60,7 @@ func lastRoundKind(view *state.View, id string) RoundKind {
 }
 
 // sendLastRoundsTo sends the instances that the shutdown has stopped first, because they have the unreplicated writes.
-func (s *Service) sendLastRoundsTo(ctx context.Context, receiver string, all []*state.Instance) {
+func (s *Service) sendLastRoundsTo(ctx context.Context, receiver string, all []*state.Instance, release Releaser) {
 	ctx, giveUp := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -70,13 +73,19 @@ func (s *Service) sendLastRoundsTo(ctx context.Context, receiver string, all []*
 				continue
 			}
 			rounds.Go(func() {
-				err := s.lastRound(ctx, i.ID)
-				if errors.Is(err, api.MemberOffline) { // the others would wait for the same timeout
-					giveUp(err)
-				}
+				err := release(ctx, i.ID, func() error {
+					err := s.lastRound(ctx, i.ID)
+					if errors.Is(err, api.MemberOffline) { // the others would wait for the same timeout
+						giveUp(err)
+					}
+					if err != nil {
+						return cmp.Or(context.Cause(ctx), err)
+					}
+					return nil
+				})
 				if err != nil {
 					s.cfg.Log.Warn("cannot send the last round; the replica lacks the latest writes",
-						"instance", i.Name, "project", i.Project, "err", cmp.Or(context.Cause(ctx), err))
+						"instance", i.Name, "project", i.Project, "err", err)
 				}
 			})
 		}
