@@ -10,7 +10,7 @@ const (
 	ReplicaInitializing = "initializing"
 	// ReplicaCurrent: the rounds keep up with the interval.
 	ReplicaCurrent = "current"
-	// ReplicaStale: the last round is older than twice the interval and 30 seconds.
+	// ReplicaStale: the last round is older than twice the interval and 30 seconds, or the answering member has no quorum.
 	ReplicaStale = "stale"
 	// ReplicaFailing: the latest attempt at a round has failed. An earlier round can still be promoted.
 	ReplicaFailing = "failing"
@@ -30,7 +30,7 @@ const (
 	FailoverArming = "arming"
 	// FailoverProtected: the holder takes over if the owner fails.
 	FailoverProtected = "protected"
-	// FailoverClaimed: the holder is waiting for the owner's lease to expire.
+	// FailoverClaimed: the holder is waiting for the owner's lease to expire, or for the owner to return from a shutdown.
 	FailoverClaimed = "claimed"
 	// FailoverPaused: cluster.failover_paused is set.
 	FailoverPaused = "paused"
@@ -47,6 +47,8 @@ type Replica struct {
 	OwnerOnline  bool   `json:"owner_online" yaml:"owner_online"`
 	Holder       string `json:"holder" yaml:"holder"`
 	HolderOnline bool   `json:"holder_online" yaml:"holder_online"`
+	// HolderEvacuated says that a promotion ends the holder's evacuation, which only an administrator may do.
+	HolderEvacuated bool `json:"holder_evacuated,omitempty" yaml:"holder_evacuated,omitempty"`
 	// OwnerUnavailablePool names a pool of the instance that is unavailable on the owner, which then allows a takeover.
 	OwnerUnavailablePool string `json:"owner_unavailable_pool,omitempty" yaml:"owner_unavailable_pool,omitempty"`
 	// NextHolder is receiving its first round, after which it replaces Holder.
@@ -126,10 +128,12 @@ const (
 // A DivergedCopy is another version of an instance's volumes, which is kept until a user recovers or discards it.
 type DivergedCopy struct {
 	ID string `json:"id" yaml:"id"`
-	// Instance is the name that the instance had at CreatedAt.
-	Instance string `json:"instance" yaml:"instance"`
-	Project  string `json:"project" yaml:"project"`
-	Location string `json:"location" yaml:"location"`
+	// Instance is the name of the copy's instance. If InstanceGone is set, that instance has been deleted or has left the project,
+	// and the name, which it had at CreatedAt, may belong to another one.
+	Instance     string `json:"instance" yaml:"instance"`
+	InstanceGone bool   `json:"instance_gone,omitempty" yaml:"instance_gone,omitempty"`
+	Project      string `json:"project" yaml:"project"`
+	Location     string `json:"location" yaml:"location"`
 	// Cause is empty before release 0.6.0, which has only takeovers.
 	Cause string `json:"cause" yaml:"cause"`
 	// Available is false until the member has returned and set the copy aside.

@@ -41,7 +41,7 @@ func (c *call) lists(scope projectScope, project string) bool {
 }
 
 func (s *Server) showReplica(c *call, view *raftstore.View, r *state.Replication) api.Replica {
-	shown := replication.Render(view.View, r, s.cfg.Now())
+	shown := replication.Render(view, r, s.cfg.Now())
 	shown.Failure, shown.FailoverReason = c.maskText(shown.Failure), c.maskText(shown.FailoverReason)
 	return shown
 }
@@ -101,6 +101,15 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		if m, ok := view.Member(r.Holder); ok && m.Offline {
 			return reply{}, replication.ErrHolderOffline(m.Name)
 		}
+		if endsEvacuation(c, view, r) {
+			if err := cmp.Or(api.CheckKillAfter(post.KillAfter), view.CheckReplicaUsable(r)); err != nil {
+				return reply{}, err
+			}
+			if err := s.endEvacuation(c, r); err != nil {
+				return reply{}, err
+			}
+			view = s.cfg.Store.Local()
+		}
 		description = "Promoting replica"
 		req := instances.MoveRequest{Member: r.Holder, Restart: true, Switchover: true, KillAfter: post.KillAfter}
 		if task, err = s.cfg.Instances.PrepareMove(view.View, i, req, c.caller.requestor()); err != nil {
@@ -137,22 +146,43 @@ func (s *Server) replicaTakeOver(c *call, post api.ReplicaPost) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	if err := s.checkTakeOver(c.Context(), view, r, post); err != nil {
+	if err := s.checkTakeOver(c, view, r, post); err != nil {
 		refusal := *api.AsError(err)
 		refusal.Message = c.maskText(refusal.Message)
 		return reply{}, &refusal
+	}
+	if endsEvacuation(c, view, r) {
+		if err := s.endEvacuation(c, r); err != nil {
+			return reply{}, err
+		}
 	}
 	by := c.caller.requestor()
 	c.caller.record.HasSteps()
 	return s.runOperation("Promoting replica", func(ctx context.Context, _ *operations.Op) error { return s.cfg.Replication.TakeOver(ctx, r, by) }, i)
 }
 
+// endsEvacuation reports whether a manual promotion first ends the evacuation of the holder, on which no container could run.
+func endsEvacuation(c *call, view *raftstore.View, r *state.Replication) bool {
+	return c.caller.admin() && view.HolderIsEvacuated(r)
+}
+
+// endEvacuation restores the holder without moving instances back, which would need the owner.
+func (s *Server) endEvacuation(c *call, r *state.Replication) error {
+	c.caller.record.HasSteps()
+	return s.cfg.Admission.Restore(c.Context(), r.Holder, c.caller.requestor())
+}
+
 // checkTakeOver refuses a takeover that would lose data needlessly, or that the holder could not complete.
-func (s *Server) checkTakeOver(ctx context.Context, view *raftstore.View, r *state.Replication, post api.ReplicaPost) error {
+func (s *Server) checkTakeOver(c *call, view *raftstore.View, r *state.Replication, post api.ReplicaPost) error {
+	ctx := c.Context()
 	if post.Epoch != 0 && post.Epoch != r.Epoch {
 		return api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
 	}
-	if err := view.CheckPromotable(r); err != nil {
+	check := view.CheckPromotable
+	if endsEvacuation(c, view, r) {
+		check = view.CheckReplicaUsable
+	}
+	if err := check(r); err != nil {
 		return err
 	}
 	if !s.answers(ctx, view, r.Holder) {

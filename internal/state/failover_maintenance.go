@@ -15,6 +15,12 @@ func (v *View) describeRefusedClaim(r *Replication, err error) string {
 	return api.AsError(err).Message
 }
 
+// HolderIsEvacuated reports whether a manual promotion has to end the evacuation of the holder.
+func (v *View) HolderIsEvacuated(r *Replication) bool {
+	holder, ok := v.Member(r.Holder)
+	return ok && holder.Maintenance == MaintenanceEvacuated
+}
+
 // FailoverEndsWithout returns the instances with automatic failover if the removal of a member would leave too few
 // members for it.
 func (v *View) FailoverEndsWithout(member string) (all []*Instance) {

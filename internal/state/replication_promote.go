@@ -81,7 +81,25 @@ func (v *View) CheckPromotable(r *Replication) error {
 	return rewordError(v.read().checkPromotable(r, PromotedManually))
 }
 
-func (tx *readTx) checkPromotable(r *Replication, cause string) error {
+// CheckReplicaUsable is CheckPromotable for a holder that would accept instances.
+func (v *View) CheckReplicaUsable(r *Replication) error {
+	return rewordError(v.read().checkReplicaUsable(r, PromotedManually))
+}
+
+func (tx *readTx) checkPromotable(r *Replication, cause string) (err error) {
+	if err := tx.checkReplicaUsable(r, cause); err != nil {
+		return err
+	}
+	switch holder, _ := activeMember(tx.Txn, r.Holder); {
+	case cause == PromotedByRemoval: // the alternative is to lose the instance
+	case holder.IsHandingOver() && holder.AcceptsInstances(): // its removal would wait for the owner
+	default:
+		_, err = tx.acceptingMember(r.Holder)
+	}
+	return err
+}
+
+func (tx *readTx) checkReplicaUsable(r *Replication, cause string) error {
 	i, err := tx.createdInstance(r.Instance)
 	if err != nil {
 		return err
@@ -108,13 +126,7 @@ func (tx *readTx) checkPromotable(r *Replication, cause string) error {
 			}
 		}
 	}
-	switch {
-	case cause == PromotedByRemoval: // the alternative is to lose the instance
-	case holder.IsHandingOver() && holder.AcceptsInstances(): // its removal would wait for the owner
-	default:
-		_, err = tx.acceptingMember(r.Holder)
-	}
-	return err
+	return nil
 }
 
 // promotedVolumes returns the volumes of the last round that still belong to the instance, root first.

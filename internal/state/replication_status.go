@@ -64,13 +64,23 @@ func (v *View) ReplicaProblems(now time.Time) (all []Problem) {
 	}
 	for _, d := range v.DivergedCopies() {
 		if d.AwaitsDecision() {
+			name, gone := v.InstanceNameOf(d)
 			all = append(all, Problem{
 				Type: WarnDiverged, Member: d.Member, Project: d.Former.Project, Entity: d.ID, Severity: api.WarningModerate,
-				Message: d.Former.Name + ": " + v.describeDiverged(d) + "; see incus replica diverged list",
+				Message: name + ": " + v.describeDiverged(d) + keyIf(gone, "; that instance is gone") + "; see incus replica diverged list",
 			})
 		}
 	}
 	return all
+}
+
+// InstanceNameOf returns the current name of the instance of a diverged copy. If that is gone from the copy's project, it returns
+// the name at the time of the copy, which another instance may have by now.
+func (v *View) InstanceNameOf(d *DivergedCopy) (name string, gone bool) {
+	if i, ok := v.Instance(d.Former.ID); ok && i.Project == d.Former.Project && i.Phase != InstanceDeleting {
+		return i.Name, false
+	}
+	return d.Former.Name, true
 }
 
 func (v *View) describeDiverged(d *DivergedCopy) string {

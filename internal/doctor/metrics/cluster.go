@@ -44,7 +44,7 @@ func (m *Metrics) addCluster(ctx context.Context, s *samples, view *raftstore.Vi
 	s.addRoles(view)
 	s.addTokens(view)
 	s.addWarnings(view)
-	s.addReplicas(view.View, time.Now())
+	s.addReplicas(view, time.Now())
 	if view.Leader != m.cfg.ID() {
 		return
 	}

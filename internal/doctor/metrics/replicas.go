@@ -4,11 +4,12 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
 // addReplicas adds the replications of the whole cluster. Every member reports them, so they outlive a failed owner.
-func (s *samples) addReplicas(view *state.View, now time.Time) {
+func (s *samples) addReplicas(view *raftstore.View, now time.Time) {
 	degraded, diverged := map[string]bool{}, 0.0
 	for _, p := range view.ReplicaProblems(now) {
 		degraded[p.Entity] = degraded[p.Entity] || p.Type == state.WarnReplica
@@ -25,7 +26,7 @@ func (s *samples) addReplicas(view *state.View, now time.Time) {
 		s.gauge("incus_replica_degraded", "1 if an instance is not replicated as configured.", one(degraded[i.ID]), labels...)
 		if failover, _ := view.FailoverState(r, now); failover != api.FailoverManual && failover != api.FailoverInactive {
 			s.gauge("incus_replica_protected", "1 if an instance with automatic failover would fail over.",
-				one(failover == api.FailoverProtected || failover == api.FailoverClaimed), labels...)
+				one(view.Stale == nil && (failover == api.FailoverProtected || failover == api.FailoverClaimed)), labels...)
 		}
 		promotions := 0
 		if r.Promotion != nil {

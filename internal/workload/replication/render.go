@@ -2,14 +2,34 @@ package replication
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )
 
-// Render returns a replication as clients see it.
-func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
+// Render returns a replication as clients see it. Rounds and takeovers need a quorum, so a view that none has confirmed shows nothing
+// as current or protected.
+func Render(read *raftstore.View, r *state.Replication, now time.Time) api.Replica {
+	shown := render(read.View, r, now)
+	if read.Stale == nil {
+		return shown
+	}
+	if shown.State == api.ReplicaCurrent {
+		shown.State = api.ReplicaStale
+	}
+	if slices.Contains([]string{api.FailoverProtected, api.FailoverClaimed, api.FailoverArming}, shown.Failover) {
+		shown.Failover, shown.FailoverReason = api.FailoverUnprotected, "there is no quorum, which rounds and takeovers need"
+		if read.HasQuorum() {
+			shown.FailoverReason = "this member is behind the cluster, and cannot confirm the protection"
+		}
+	}
+	return shown
+}
+
+func render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 	i, _ := view.Instance(r.Instance)
 	shown := api.Replica{
 		Instance: i.Name, Project: i.Project, Owner: view.MemberName(r.Owner), OwnerOnline: isOnline(view, r.Owner), Holder: view.MemberName(r.Holder),
@@ -18,7 +38,7 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 	if failure := r.TakeoverFailure(); failure != "" && r.Activating == nil {
 		shown.Failure = "it has not started after its takeover: " + failure
 	}
-	shown.HolderOnline = isOnline(view, r.Holder)
+	shown.HolderOnline, shown.HolderEvacuated = isOnline(view, r.Holder), view.HolderIsEvacuated(r)
 	shown.OwnerUnavailablePool, _ = view.UnavailablePool(r, r.Owner)
 	if r.NextHolder != "" {
 		shown.NextHolder = view.MemberName(r.NextHolder)
@@ -39,9 +59,11 @@ func Render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 
 // RenderDiverged returns a diverged copy as clients see it.
 func RenderDiverged(view *state.View, d *state.DivergedCopy) api.DivergedCopy {
+	name, gone := view.InstanceNameOf(d)
 	shown := api.DivergedCopy{
-		ID: d.ID, Instance: d.Former.Name, Project: d.Former.Project, Location: view.MemberName(d.Member), Available: d.Phase == state.DivergedKept,
-		Cause: cmp.Or(d.Cause, api.DivergedByTakeover), Volumes: []string{}, DivergedAt: d.Since, CreatedAt: d.CreatedAt,
+		ID: d.ID, Instance: name, InstanceGone: gone, Project: d.Former.Project, Location: view.MemberName(d.Member),
+		Available: d.Phase == state.DivergedKept,
+		Cause:     cmp.Or(d.Cause, api.DivergedByTakeover), Volumes: []string{}, DivergedAt: d.Since, CreatedAt: d.CreatedAt,
 	}
 	for _, v := range d.Volumes[1:] {
 		shown.Volumes = append(shown.Volumes, v.From.Name)

@@ -22,7 +22,7 @@ func divergedCommand(a *cli.App) *cobra.Command {
 func divergedListCommand(a *cli.App) *cobra.Command {
 	columns := []listing.Column[api.DivergedCopy]{
 		{Key: 'e', Title: "PROJECT", Cell: func(d api.DivergedCopy) string { return d.Project }},
-		{Key: 'n', Title: "INSTANCE", Cell: func(d api.DivergedCopy) string { return d.Instance }},
+		{Key: 'n', Title: "INSTANCE", Cell: instanceCell},
 		{Key: 'i', Title: "ID", Cell: func(d api.DivergedCopy) string { return d.ID }},
 		{Key: 'L', Title: "LOCATION", Cell: func(d api.DivergedCopy) string { return d.Location }},
 		{Key: 'd', Title: "DIVERGED AT", Cell: func(d api.DivergedCopy) string { return a.FormatTime(d.DivergedAt) }},
@@ -34,9 +34,24 @@ func divergedListCommand(a *cli.App) *cobra.Command {
 	return newListCommand(a, cmd, columns, "niLdva", (*client.Client).DivergedCopies)
 }
 
+func instanceCell(d api.DivergedCopy) string {
+	if d.InstanceGone {
+		return d.Instance + " (gone)"
+	}
+	return d.Instance
+}
+
+// divergedName returns the name by which connectDiverged finds a copy. The name of an instance that is gone may be another's.
+func divergedName(d api.DivergedCopy) string {
+	if d.InstanceGone {
+		return d.ID
+	}
+	return d.Instance
+}
+
 func divergedNames(ctx context.Context, c *client.Client, _ []string) ([]string, error) {
 	all, err := c.DivergedCopies(ctx, false)
-	return cli.NamesOf(all, func(d api.DivergedCopy) string { return d.Instance }), err
+	return cli.NamesOf(all, divergedName), err
 }
 
 // connectDiverged parses "[remote:]NAME", where NAME is the ID of a diverged copy, or the name of an instance that has only one.
@@ -46,11 +61,12 @@ func connectDiverged(ctx context.Context, a *cli.App, arg string) (*client.Clien
 		return nil, api.DivergedCopy{}, err
 	}
 	all, err := c.DivergedCopies(ctx, false)
-	all = slices.DeleteFunc(all, func(d api.DivergedCopy) bool { return d.ID != name && d.Instance != name })
+	all = slices.DeleteFunc(all, func(d api.DivergedCopy) bool { return d.ID != name && divergedName(d) != name })
 	switch {
 	case err != nil:
 	case len(all) == 0:
-		err = api.Errorf(api.NotFound, "There is no diverged copy of %q", name).WithHint("see incus replica diverged list")
+		err = api.Errorf(api.NotFound, "There is no diverged copy of %q", name).
+			WithHint("see incus replica diverged list; name the copy of an instance that is gone by its ID")
 	case len(all) > 1:
 		err = api.Errorf(api.BadRequest, "There are %d diverged copies of %q", len(all), name).WithHint("name one by its ID; see incus replica diverged list")
 	default:

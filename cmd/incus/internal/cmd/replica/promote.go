@@ -51,6 +51,9 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, fla
 	if r.OwnerOnline && r.OwnerUnavailablePool == "" {
 		op, err := c.UpdateReplica(ctx, name, api.ReplicaPost{Action: api.ReplicaSwitchOver, KillAfter: flags.killAfter})
 		if err == nil {
+			if r.HolderEvacuated {
+				a.Infof("Member %s is no longer evacuated", r.Holder)
+			}
 			return awaitSwitchover(ctx, a, c, op, r)
 		}
 		if !isOwnerUnreachable(err, r) {
@@ -101,6 +104,9 @@ func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica,
 		r.CapturedAt.UTC().Format(time.DateTime+" MST"), r.Owner)
 	if !lacksPool {
 		fmt.Fprintf(a.Stdout, "If %s is only partitioned, or only its daemon is down, its container runs until it reaches the cluster again.\n", r.Owner)
+	}
+	if r.HolderEvacuated {
+		fmt.Fprintf(a.Stdout, "This ends the evacuation of %s, which also starts the containers that it has stopped there.\n", r.Holder)
 	}
 	if r.State == api.ReplicaDamaged {
 		fmt.Fprintf(a.Stdout, "The replica is damaged. %s\n", r.Difference)

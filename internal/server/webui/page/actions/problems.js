@@ -2,10 +2,9 @@
 
 import { get, path } from "../core/api.js";
 import { isAdministrator, needsAdministrator, needsMember, needsQuorum } from "../core/cluster.js";
-import { instanceOf } from "../core/containers.js";
 import { counted, incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
-import { acknowledgedChoices, acknowledgedKey, keptData } from "../core/problems.js";
+import { acknowledgedChoices, acknowledgedKey, copyName, keptData } from "../core/problems.js";
 import { operations } from "../core/sources.js";
 import { textField } from "../widgets/fields.js";
 import { needsContainer, setKeys } from "./configuration.js";
@@ -106,7 +105,7 @@ const copyURL = (copy) => path`/1.0/diverged-copies/${copy.id}?project=${copy.pr
 
 /** @param {DivergedCopy} copy */
 const aboutCopy = (copy) => ({
-  subject: `the diverged copy of ${qualified(instanceOf(copy))}`,
+  subject: `the diverged copy of ${copyName(copy)}`,
   obstacle: needsQuorum() || needsMember(copy.location) || (copy.available ? "" : `${copy.location} has not set the copy aside yet.`),
 });
 

@@ -1,6 +1,6 @@
 // Actions on the replicas of containers.
 
-import { needsMember, needsQuorum, targets } from "../core/cluster.js";
+import { needsAdministrator, needsMember, needsQuorum, targets } from "../core/cluster.js";
 import { containerURL, setting } from "../core/containers.js";
 import { date, duration, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
@@ -94,13 +94,24 @@ export const verify = (c, replica) => ({
 /** @param {Replica} replica */
 export const needsTakeover = (replica) => !replica.owner_online || Boolean(replica.owner_unavailable_pool);
 
+/** @param {Replica} replica */
+const needsRestore = (replica) => (replica.holder_evacuated ? needsAdministrator() : "");
+
+/** @param {Replica | undefined} replica */
+const restoreNote = (replica) =>
+  replica?.holder_evacuated &&
+  html`<p>This ends the evacuation of ${replica.holder}, which also starts the containers that it has stopped there.</p>`;
+
 /** @type {(c: Container, replica: Replica) => Action} */
 export const switchOver = (c, replica) => ({
   verb: "Switch over",
   icon: "move",
   subject: qualified(c),
-  obstacle: needsBoth(c, replica),
-  body: () => html`<p>The container restarts on ${replica.holder}, and ${replica.owner} then holds the replica. No data are lost.</p>`,
+  obstacle: needsBoth(c, replica) || needsRestore(replica),
+  body: () => [
+    html`<p>The container restarts on ${replica.holder}, and ${replica.owner} then holds the replica. No data are lost.</p>`,
+    restoreNote(replica),
+  ],
   steps: () => [replicaStep(c, "promote", { action: "switchover" })],
 });
 
@@ -111,7 +122,7 @@ export const loss = (replica) => `the writes after ${date(replica.captured_at)},
 function takeoverObstacle({ replica }) {
   if (!replica) return "It has no replica.";
   if (!needsTakeover(replica)) return `The cluster can still reach ${replica.owner}.`;
-  return needsReplica(replica) || (replica.age_seconds < 0 ? "Its replica has no data yet." : "");
+  return needsReplica(replica) || needsRestore(replica) || (replica.age_seconds < 0 ? "Its replica has no data yet." : "");
 }
 
 /**
@@ -132,6 +143,7 @@ export const promote = (items) =>
         ({ container: c, replica: r }) =>
           r?.state === "damaged" && html`<p class="bad">The replica of ${qualified(c)} is damaged. ${r.difference}</p>`,
       ),
+      [...new Map(able.map(({ replica: r }) => [r?.holder, r])).values()].map(restoreNote),
       html`<p>If the former member returns with its disks, it keeps those writes as a diverged copy. If it is only partitioned, or only
         ${" "}its daemon is down, a container may also run there until the member reaches the cluster again.</p>`,
     ],

@@ -187,9 +187,15 @@ export function keptData(copy) {
   return `the writes after ${date(copy.diverged_at)} that a takeover has left behind`;
 }
 
+/**
+ * copyName names the container of a diverged copy. If that is gone, another may have its name.
+ * @param {DivergedCopy} copy
+ */
+export const copyName = (copy) => qualified(instanceOf(copy)) + (copy.instance_gone ? " (gone)" : "");
+
 /** @type {(copy: DivergedCopy, item: Item | undefined) => Problem} */
 const divergedProblem = (copy, item) => ({
-  subject: item ? containerSubject(item) : { type: "container", name: qualified(instanceOf(copy)) },
+  subject: item && !copy.instance_gone ? containerSubject(item) : { type: "container", name: copyName(copy) },
   kind: "diverged",
   tone: "doubt",
   text: `${copy.location} keeps ${keptData(copy)}`,

@@ -34,9 +34,9 @@
  * @typedef {{instance: string, project: string, owner: string, owner_online: boolean, holder: string, holder_online: boolean,
  *   owner_unavailable_pool?: string, epoch: number, state: string, interval: string, captured_at: string, age_seconds: number,
  *   failure?: string, failover: string, failover_reason?: string, verified_at?: string, difference?: string,
- *   promotion?: {at: string, from: string, cause: string}}} Replica
+ *   holder_evacuated?: boolean, promotion?: {at: string, from: string, cause: string}}} Replica
  * @typedef {{id: string, instance: string, project: string, location: string, available: boolean, diverged_at: string,
- *   created_at: string, cause?: string}} DivergedCopy
+ *   created_at: string, cause?: string, instance_gone?: boolean}} DivergedCopy
  * @typedef {{name: string, url: string, paused: boolean, kit_confirmed: boolean, checked_at?: string,
  *   default: boolean, vanished?: number, restored_from?: string, problems: string[] | null}} Repository
  * @typedef {{id: string, repository: string, type: string, subject_id: string, name: string, created_at: string, size: number,

@@ -26,7 +26,7 @@ export function ReplicaTab({ item }) {
   const { project, name } = item.container;
   /** @type {import("../../core/resource.js").Resource<DivergedCopy[]>} */
   const copies = useResource(urlSource(path`/1.0/diverged-copies?recursion=1&project=${project}`, 10));
-  return [copies.value?.filter((copy) => copy.instance === name).map(divergence), replicaCard(item)];
+  return [copies.value?.filter((copy) => copy.instance === name && !copy.instance_gone).map(divergence), replicaCard(item)];
 }
 
 /** @param {Item} item */
