@@ -10086,8 +10086,10 @@ components:
         id:
           type: string
         instance:
-          description: '`instance` is the name that the instance had at `created_at`.'
+          description: '`instance` is the name of the copy''s instance. If `instance_gone` is set, that instance has been deleted or has left the project, and the name, which it had at `created_at`, may belong to another one.'
           type: string
+        instance_gone:
+          type: boolean
         location:
           type: string
         project:
@@ -12836,6 +12838,9 @@ components:
           type: string
         holder:
           type: string
+        holder_evacuated:
+          description: '`holder_evacuated` says that a promotion ends the holder''s evacuation, which only an administrator may do.'
+          type: boolean
         holder_online:
           type: boolean
         instance:

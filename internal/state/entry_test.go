@@ -231,7 +231,7 @@ func samples() []sample {
 		{KindMoveAbort, 1, MoveAbort{ID: "m1", Failure: "f", RollBack: true, Generation: 3}},
 		{KindMoveClean, 1, MoveClean{ID: "m1", MemberID: "id2"}},
 		{KindReplicaAssign, 1, ReplicaAssign{Instance: "i1", Epoch: 2, Holder: "id2"}},
-		{KindReplicaReport, 1, ReplicaReport{Results: []RoundResult{{Instance: "i1", Epoch: 2, Rounds: 3, Failure: "f", Round: &ReplicaRound{
+		{KindReplicaReport, 1, ReplicaReport{Results: []RoundResult{{Instance: "i1", Epoch: 2, Rounds: 3, Failure: "f", Interim: true, Round: &ReplicaRound{
 			Number: 4, CapturedAt: day, Memory: 5, Content: &ReplicaContent{Image: "fp", Config: options, Volumes: []ReplicaVolume{
 				{Parent: "v1", Pool: "local", Devices: map[string]map[string]string{"d": options}, Snapshots: []string{"s1"}},
 			}},
@@ -243,6 +243,7 @@ func samples() []sample {
 		{KindReplicaRetry, 1, ReplicaRetry{Instance: "i1"}},
 		{KindReplicaTakeover, 1, ReplicaTakeover{Instance: "i1", Generation: 2, Step: TakeoverFailed, Failure: "f"}},
 		{KindLeaseChange, 1, LeaseChanges{Member: "id1", Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: LeaseDisarm, Seq: 3, Timeout: 6}, Problem: "no fence"}}}},
+		{KindFailoverSuspend, 1, FailoverSuspend{Instances: map[string]SuspensionReport{"i1": {Cause: SuspendedByAge, Rounds: 3}}}},
 		{KindReplicaActivate, 1, ReplicaActivate{ID: "i1", Generation: 2, Config: options}},
 		{KindDivergedSettle, 1, DivergedSettle{ID: "d1", Phase: DivergedPending}},
 		{KindDivergedBegin, 1, DivergedBegin{
@@ -314,7 +315,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindInstanceCreate: "-relays", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
-	KindReplicaReport: "-memory", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
+	KindReplicaReport: "-interim", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
 	KindBackupRepositoryUpdate: "-connection", KindBackupRecord: "-revocations", KindBackupWindow: "-misfits", KindLineageAdd: "-time"}
 
 func sampleCommand(t testing.TB, s sample) Command {

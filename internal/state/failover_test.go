@@ -101,3 +101,75 @@ func TestProtectionAllowsOnlyProxiesWithoutARelay(t *testing.T) {
 		w.refused(api.BadRequest, KindInstanceUpdate, proxy(listen, "true"))
 	}
 }
+
+// released is armed after a shutdown of its owner. It returns the sequence number of the release.
+func released(t *testing.T) (*world, uint64) {
+	w := armed(t)
+	w.changeLease("id1", LeaseRelease)
+	w.changeLease("id1", LeaseDisarm)
+	w.changeLease("id2", LeaseRelease)
+	w.changeLease("id2", LeaseAdopt)
+	if r := w.replication(); r.Protection.Released || r.Promotion != nil {
+		t.Fatalf("an armed lease or the holder has released the instance: %+v", r)
+	}
+	w.changeLease("id1", LeaseRelease)
+	return w, w.replication().Protection.Seq
+}
+
+func TestEitherTheHolderAdoptsAReleasedInstanceOrItsOwnerTakesItBack(t *testing.T) {
+	late := func(member string, verb lease.Verb, seq uint64) LeaseChanges {
+		return LeaseChanges{Member: member, Changes: []LeaseChange{{Instance: "i1", Command: lease.Command{Verb: verb, Seq: seq}}}}
+	}
+	w, seq := released(t)
+	w.must(KindReplicaReport, w.round(2))
+	w.changeLease("id3", LeaseAdopt)
+	w.requireRoles("id1", "id2", true)
+	w.changeLease("id2", LeaseAdopt)
+	w.must(KindLeaseChange, late("id1", LeaseDisarm, seq))
+	w.requireRoles("id2", "id1", false)
+	if r := w.replication(); r.Protection.Released || r.Protection.Draining || r.Activating.Number != 1 {
+		t.Errorf("after the adoption: %+v", r)
+	}
+
+	for name, end := range map[string]func(w *world){
+		"withdrawal": func(w *world) { w.changeLease("id1", LeaseDisarm) },
+		"recovery": func(w *world) {
+			w.must(KindClusterRecover, ClusterRecover{ID: "recovery", MemberID: "id2", Incarnation: 2})
+		},
+	} {
+		w, seq = released(t)
+		end(w)
+		w.must(KindLeaseChange, late("id1", LeaseRelease, seq))
+		w.must(KindLeaseChange, late("id2", LeaseAdopt, seq))
+		w.changeLease("id2", LeaseAdopt)
+		if r := w.replication(); r.Protection.Released || r.Promotion != nil {
+			t.Errorf("after a %s: %+v", name, r)
+		}
+	}
+}
+
+func TestSuspensionPreventsATakeoverUntilTheNextRound(t *testing.T) {
+	w := armed(t)
+	suspend := FailoverSuspend{Instances: map[string]SuspensionReport{"i1": {Cause: SuspendedByAge, Rounds: w.replication().Rounds}}}
+	w.changeLease("id2", lease.Claim)
+	w.must(KindFailoverSuspend, suspend)
+	w.changeLease("id2", lease.TakeOver)
+	w.requireRoles("id1", "id2", true)
+	w.must(KindReplicaReport, w.round(2))
+	w.must(KindFailoverSuspend, suspend)
+	w.changeLease("id2", lease.TakeOver)
+	w.requireRoles("id2", "id1", false)
+}
+
+func TestInterimRoundKeepsTheNextHolderAndItsFailure(t *testing.T) {
+	w := replicated(t)
+	w.must(KindReplicaAssign, ReplicaAssign{Instance: "i1", Epoch: w.replication().Epoch, Holder: "id3"})
+	failed, interim := w.round(2), w.round(2)
+	failed.Results[0].Round, failed.Results[0].Failure = nil, "full"
+	interim.Results[0].Interim = true
+	w.must(KindReplicaReport, failed)
+	w.must(KindReplicaReport, interim)
+	if r := w.replication(); r.Holder != "id2" || r.NextHolder != "id3" || r.Last.Number != 2 || r.Failure != "full" {
+		t.Errorf("after an interim round: %+v", r)
+	}
+}

@@ -39,6 +39,7 @@ func TestProtectedContainerStartsOnlyWithALeaseOrByForce(t *testing.T) {
 	protected := func(*scenario) {}
 	noQuorum := func(s *scenario) { s.lacksQuorum = true }
 	draining := func(s *scenario) { s.replication.Protection.Armed, s.replication.Protection.Draining = false, true }
+	released := func(s *scenario) { s.replication.Protection.Armed, s.replication.Protection.Released = false, true }
 	unconfirmed := func(s *scenario) { s.replication.Protection.Unconfirmed = "id-2" }
 	for _, test := range []struct {
 		name       string
@@ -57,6 +58,9 @@ func TestProtectedContainerStartsOnlyWithALeaseOrByForce(t *testing.T) {
 		{"former owner may have a lease", draining, 0, false, api.NoQuorum},
 		{"former owner may have a lease, forced", draining, never, true, nil},
 		{"holder may have taken over before a recovery", unconfirmed, 0, false, api.Conflict},
+		{"released", released, never, false, nil},
+		{"released, without a quorum", func(s *scenario) { released(s); noQuorum(s) }, 0, false, api.NoQuorum},
+		{"released, without a quorum, forced", func(s *scenario) { released(s); noQuorum(s) }, never, true, nil},
 		{"holder may have taken over, forced", unconfirmed, never, true, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {

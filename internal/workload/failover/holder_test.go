@@ -130,6 +130,7 @@ func (s *scenario) timeline(t *testing.T) string {
 }
 
 func TestHolderDecidesWhetherAndWhenToTakeOverFromASilentOwner(t *testing.T) {
+	released := func(s *scenario) { s.replication.Protection.Armed, s.replication.Protection.Released = false, true }
 	powerFailure := func(s *scenario) {
 		s.afterPowerFailure = true
 		s.Set(state.FailoverGrace, "60")
@@ -156,7 +157,19 @@ func TestHolderDecidesWhetherAndWhenToTakeOverFromASilentOwner(t *testing.T) {
 		{"holder becomes ready late", "claimed at 5, taken over at 60", func(s *scenario) { s.hostReady = time.Minute }},
 		{"another member is the holder", "", func(s *scenario) { s.replication.Holder = "id-3" }},
 		{"lease is not armed", "", func(s *scenario) { s.replication.Protection.Armed = false }},
-		{"replica is too old", "", func(s *scenario) { s.replication.Last.CapturedAt = time.Now().Add(-time.Hour) }},
+		{"replica was too old at the failure", "", func(s *scenario) { s.replication.Protection.Suspended = state.SuspendedByAge }},
+		{"replica has aged since the failure", "claimed at 5, taken over at 23", func(s *scenario) {
+			s.replication.Last.CapturedAt = time.Now().Add(-time.Hour)
+		}},
+		{"owner has shut down", "taken over at 60", released},
+		{"owner has shut down, and the holder becomes ready late", "taken over at 100", func(s *scenario) {
+			released(s)
+			s.hostReady = 100 * time.Second
+		}},
+		{"owner has shut down, and the holder is shutting down", "", func(s *scenario) {
+			released(s)
+			s.isShuttingDown = true
+		}},
 		{"failover is paused", "disarmed at 0", func(s *scenario) { s.Set(state.FailoverPaused, "true") }},
 		{"instance is stopped", "disarmed at 0", func(s *scenario) { s.instance.Running = false }},
 		{"power failure", "awaiting at 5, claimed at 65, taken over at 83", powerFailure},
