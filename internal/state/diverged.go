@@ -124,11 +124,11 @@ func (d *DivergedCopy) IsInPlace() bool {
 	return d.Phase == DivergedPending || d.Phase == DivergedUndone
 }
 
-// IsOnFailedPool reports whether the member of a pending copy is online, but cannot set it aside because a pool is unavailable.
-func (v *View) IsOnFailedPool(d *DivergedCopy) bool {
+// IsOnUnavailablePool reports whether the member of a pending copy is online, but cannot set it aside because a pool is unavailable.
+func (v *View) IsOnUnavailablePool(d *DivergedCopy) bool {
 	m, ok := v.Member(d.Member)
 	return ok && !m.unavailable() && d.Phase == DivergedPending && slices.ContainsFunc(d.Volumes, func(volume DivergedVolume) bool {
-		return hasFailedPool(v.txn, m.ID, volume.From.Pool)
+		return poolCondition(v.txn, m.ID, volume.From.Pool).IsUnavailable()
 	})
 }
 
@@ -210,11 +210,11 @@ func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
 	switch {
 	case !ok || !d.AwaitsDecision():
 		return nil, api.Errorf(api.NotFound, "Diverged copy not found").WithHint("see incus replica diverged list")
-	case view.IsOnFailedPool(d) && phase == DivergedDiscarding: // whatever is left of it becomes unknown data
+	case view.IsOnUnavailablePool(d) && phase == DivergedDiscarding: // whatever is left of it becomes unknown data
 		divergedTable.drop(tx, d)
 		tx.endTakeover(d)
 		return d, nil
-	case view.IsOnFailedPool(d):
+	case view.IsOnUnavailablePool(d):
 		return nil, api.Errorf(api.Unavailable, "A storage pool of the diverged copy is unavailable on member %q",
 			view.MemberName(d.Member)).
 			WithHint("repair the pool, or discard the copy; see incus cluster doctor")

@@ -165,7 +165,9 @@ func hasMoveOn(txn *memdb.Txn, id, member string) bool {
 // else can use that pool, so they need not delay it.
 func awaitsCleanup(txn *memdb.Txn, id, member string) bool {
 	return slices.ContainsFunc(moveTable.list(txn, "parent", id), func(m *Move) bool {
-		isStuck := slices.ContainsFunc(m.Leftovers(member), func(l Leftover) bool { return hasFailedPool(txn, member, l.Place.Pool) })
+		isStuck := slices.ContainsFunc(m.Leftovers(member), func(l Leftover) bool {
+			return poolCondition(txn, member, l.Place.Pool).IsUnavailable()
+		})
 		return m.Awaits(member) && !(isStuck && m.Source == m.Target)
 	})
 }
@@ -213,7 +215,7 @@ func (tx *transaction) releasePoolFromMoves(e *Entity) error {
 			continue
 		}
 		for _, member := range []string{m.Source, m.Target} {
-			if now, ok := moveTable.get(tx.Txn, primary, m.ID); ok && !m.InProgress() && hasFailedPool(tx.Txn, member, e.Name) {
+			if now, ok := moveTable.get(tx.Txn, primary, m.ID); ok && !m.InProgress() && poolCondition(tx.Txn, member, e.Name).IsUnavailable() {
 				tx.markCleaned(now, member)
 			}
 		}

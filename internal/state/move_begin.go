@@ -223,7 +223,7 @@ func (tx *readTx) checkMovable(m *Move, v MovedVolume) error {
 	if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", v.To.Pool)); !ok {
 		return api.Errorf(api.NotFound, "Storage pool %q not found", v.To.Pool).WithHint("see incus storage list")
 	}
-	if !hasPool(tx.Txn, m.Target, v.To.Pool) {
+	if poolCondition(tx.Txn, m.Target, v.To.Pool) != PoolAvailable {
 		return errPoolUnavailable(v.To.Pool, target)
 	}
 	return nil

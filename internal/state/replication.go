@@ -202,7 +202,7 @@ func (tx *readTx) checkHolder(r *Replication, member string) error {
 		}
 	}
 	for _, v := range r.Volumes {
-		if !hasPool(tx.Txn, m.ID, v.Pool) {
+		if poolCondition(tx.Txn, m.ID, v.Pool) != PoolAvailable {
 			return errPoolUnavailable(v.Pool, m)
 		}
 		if e, ok := entityTable.get(tx.Txn, primary, v.Parent); ok && e.Home() == r.Owner {
@@ -212,18 +212,6 @@ func (tx *readTx) checkHolder(r *Replication, member string) error {
 		}
 	}
 	return nil
-}
-
-// hasPool reports whether a pool is available on a member, as far as that has reported.
-func hasPool(txn *memdb.Txn, member, name string) bool {
-	pool, ok := entityTable.get(txn, "name", sortKey(EntityPool, "", "", name))
-	return ok && pool.Members[member].Status == EntityCreated
-}
-
-// hasFailedPool reports whether a member has reported that it cannot mount a pool.
-func hasFailedPool(txn *memdb.Txn, member, name string) bool {
-	pool, ok := entityTable.get(txn, "name", sortKey(EntityPool, "", "", name))
-	return ok && pool.Members[member].Status == EntityUnavailable
 }
 
 // checkNameFreeOn rejects a member that has another custom volume with the name of e.
@@ -285,7 +273,7 @@ func (tx *transaction) replaceHolder(r *Replication, holder string) {
 		r.openReview(r.Owner, holder)
 	}
 	for _, v := range r.Volumes {
-		if hasPool(tx.Txn, r.Owner, v.Pool) { // otherwise the holder may have the only copy
+		if poolCondition(tx.Txn, r.Owner, v.Pool) == PoolAvailable { // otherwise the holder may have the only copy
 			tx.releaseVolume(r, v, r.Holder, true)
 		}
 	}

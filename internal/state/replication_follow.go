@@ -145,7 +145,7 @@ func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[st
 		case r.Covers(v.Parent, v.Pool):
 		case r.Last != nil && hasVolume(r.Last.Content.Volumes, v.Parent):
 			r.Volumes = append(r.Volumes, v)
-		case !hasPool(tx.Txn, r.Owner, v.Pool): // the holder may have the only copy
+		case poolCondition(tx.Txn, r.Owner, v.Pool) != PoolAvailable: // the holder may have the only copy
 			tx.releaseVolume(r, v, r.Owner, false)
 		default:
 			tx.releaseEverywhere(r, v)

@@ -117,7 +117,7 @@ func (tx *readTx) checkReplicaUsable(r *Replication, cause string) error {
 		}
 	}
 	for _, v := range tx.promotedVolumes(r, i) {
-		if cause != PromotedByRemoval && hasFailedPool(tx.Txn, holder.ID, v.Pool) {
+		if cause != PromotedByRemoval && poolCondition(tx.Txn, holder.ID, v.Pool).IsUnavailable() {
 			return errPoolUnavailable(v.Pool, holder)
 		}
 		if e, isCustom := entityTable.get(tx.Txn, primary, v.Parent); isCustom {

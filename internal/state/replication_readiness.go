@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -99,7 +98,7 @@ func (v *View) MemberObstacle(r *Replication, member string) string {
 func (v *View) poolObstacle(r *Replication, member string) string {
 	i, _ := v.Instance(r.Instance)
 	for _, volume := range v.ReplicaVolumesOf(i) {
-		if hasFailedPool(v.txn, member, volume.Pool) {
+		if poolCondition(v.txn, member, volume.Pool).IsUnavailable() {
 			return fmt.Sprintf("storage pool %q is unavailable", volume.Pool)
 		}
 	}
@@ -138,29 +137,12 @@ func (v *View) awaitsReadiness(r *Replication) bool {
 	return !checked && !r.Protection.Armed && v.Has(FeatureReadiness)
 }
 
-// UnavailablePool returns the name of a pool of an instance that is unavailable on a member, or "". failed says that a
-// probe has shown its disk to have failed.
-func (v *View) UnavailablePool(r *Replication, member string) (name string, failed bool) {
-	i, _ := v.Instance(r.Instance)
-	for _, volume := range v.ReplicaVolumesOf(i) {
-		pool, ok := v.Pool(volume.Pool)
-		if !ok || pool.Members[member].Status != EntityUnavailable {
-			continue
-		}
-		if pool.Members[member].Failed {
-			return pool.Name, true
-		}
-		name = cmp.Or(name, pool.Name)
-	}
-	return name, false
-}
-
 // IsDownForPool reports whether the container of a replicated instance cannot run on its owner for lack of a pool. If a pool only
 // cannot be mounted, the container may still be running from it until its start has failed.
 func (v *View) IsDownForPool(r *Replication) bool {
 	i, _ := v.Instance(r.Instance)
-	pool, failed := v.UnavailablePool(r, r.Owner)
-	return failed || pool != "" && i.Failure != ""
+	_, condition := v.UnavailablePool(r, r.Owner)
+	return condition == PoolFailed || condition == PoolUnmountable && i.Failure != ""
 }
 
 // CheckNoHandoverDue fails if an instance has automatic failover, and one of its pools is unavailable on its owner.

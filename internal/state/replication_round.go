@@ -194,7 +194,7 @@ func (v *View) HasRoundsDuringMoves() bool { return v.Has(FeatureRoundsDuringMov
 // A failing disk could otherwise replace a good replica with damaged data.
 func (v *View) CheckRoundPools(r *Replication) error {
 	if !slices.ContainsFunc(r.Volumes, func(volume ReplicatedVolume) bool {
-		return hasFailedPool(v.txn, r.Owner, volume.Pool) || hasFailedPool(v.txn, r.Receiver(), volume.Pool)
+		return poolCondition(v.txn, r.Owner, volume.Pool).IsUnavailable() || poolCondition(v.txn, r.Receiver(), volume.Pool).IsUnavailable()
 	}) {
 		return nil // the usual case, without expanding the instance
 	}
@@ -205,7 +205,7 @@ func (v *View) CheckRoundPools(r *Replication) error {
 func checkPoolsOfRound(txn *memdb.Txn, r *Replication, volumes []ReplicaVolume) error {
 	for _, id := range []string{r.Owner, r.Receiver()} {
 		for _, volume := range volumes {
-			if m, ok := activeMember(txn, id); ok && hasFailedPool(txn, id, volume.Pool) {
+			if m, ok := activeMember(txn, id); ok && poolCondition(txn, id, volume.Pool).IsUnavailable() {
 				return errPoolUnavailable(volume.Pool, m)
 			}
 		}

@@ -168,7 +168,7 @@ func (s *Service) addRecords(ctx context.Context, view *raftstore.View, inv *inv
 		case status.DataUnknown:
 			x.Cause = api.MissingUndecided
 			x.refuse("incus storage list shows whether its pool is ready", "is not restored, because the server has not yet looked for its data")
-		case pool != nil && pool.Members[p.MemberID].Status == state.EntityUnavailable:
+		case pool != nil && pool.Members[p.MemberID].PoolCondition().IsUnavailable():
 			x.Cause = api.MissingUnavailable
 			x.refuse("see incus cluster doctor", "is in the storage pool %s, which is unavailable", p.Pool)
 		}

@@ -93,13 +93,13 @@ func (a *Applier) staysFailed(ctx context.Context, s step, record localstore.Res
 	switch {
 	case a.machine.health.failure(record.ID) != nil:
 		return true
-	case record.Kind != state.EntityPool || s.part.Status != state.EntityUnavailable:
+	case record.Kind != state.EntityPool || !s.part.PoolCondition().IsUnavailable():
 		return false
 	case mountErr != nil:
-		return s.part.Failed
+		return s.part.PoolCondition() == state.PoolFailed
 	}
 	h := a.machine.probe(ctx, poolFrom(record))
-	return h.suspected || h.failure != nil || s.part.Failed && h.passing.IsZero()
+	return h.suspected || h.failure != nil || s.part.PoolCondition() == state.PoolFailed && h.passing.IsZero()
 }
 
 // FailureReports probes this member's pools, and returns a report for each failure that the local view does not show. It is for a

@@ -27,7 +27,7 @@ func (s *Service) decide(ctx context.Context, id, kind string, body any, by *api
 	await := func(done func(*state.DivergedCopy) bool) bool {
 		return s.await(ctx, settleTimeout, func(view *state.View) bool {
 			d, ok := view.DivergedCopy(id)
-			return !ok || !isOnline(view, d.Member) || view.IsOnFailedPool(d) || done(d)
+			return !ok || !isOnline(view, d.Member) || view.IsOnUnavailablePool(d) || done(d)
 		})
 	}
 	await(func(d *state.DivergedCopy) bool { return d.Phase != state.DivergedPending }) // if its member has just returned

@@ -18,11 +18,11 @@ func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state
 	if !r.Protection.Armed || !view.IsDownForPool(r) || !view.Has(state.FeaturePoolFailures) {
 		return
 	}
-	pool, failed := view.UnavailablePool(r, r.Owner)
+	pool, condition := view.UnavailablePool(r, r.Owner)
 	i, _ := view.Instance(r.Instance)
 	unmounted[r.Instance] = cmp.Or(c.unmounted[r.Instance], time.Now())
 	since := unmounted[r.Instance]
-	if !failed && !c.pass.IsDue(since.Add(view.FailoverGrace())) {
+	if condition == state.PoolUnmountable && !c.pass.IsDue(since.Add(view.FailoverGrace())) {
 		return
 	}
 	// The container has written nothing during the wait, so that does not count towards the replica's age.

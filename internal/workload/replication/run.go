@@ -165,8 +165,8 @@ func (c *scheduler) isLost(view *state.View, r *state.Replication, unfit map[str
 	}
 	unfit[r.Instance] = since
 	m, _ := view.Member(r.Receiver())
-	_, failed := view.UnavailablePool(r, r.Receiver())
-	if !failed && (m == nil || m.Maintenance == "") && !c.pass.IsDue(since.Add(holderGrace)) {
+	_, condition := view.UnavailablePool(r, r.Receiver())
+	if condition != state.PoolFailed && (m == nil || m.Maintenance == "") && !c.pass.IsDue(since.Add(holderGrace)) {
 		return false
 	}
 	c.pass.RepeatIn(refusalMemory) // the members that have refused are then asked again

@@ -16,7 +16,7 @@ func awaitsTakeover(view *state.View, d *state.DivergedCopy) bool {
 		return false
 	case r.Takeover.Starting: // if the new owner has failed meanwhile, the container may have run
 		return isOnline(view, r.Owner)
-	case view.IsOnFailedPool(d):
+	case view.IsOnUnavailablePool(d):
 		return true
 	case r.TakeoverFailure() != "", !isOnline(view, r.Owner):
 		return false
