@@ -35,7 +35,7 @@ func (d *Daemon) openFailover() {
 
 // withdrawReleasedAddresses removes the floating addresses of the instances that a shutdown has released. The host may stay up.
 func (d *Daemon) withdrawReleasedAddresses(ctx context.Context) {
-	isReleased := func(r *state.Replication) bool { return r.Protection.Released }
+	isReleased := func(r *state.Replication) bool { return r.Phase() == state.PhaseReleased }
 	if !slices.ContainsFunc(d.current.Local().ReplicationsOn(d.current.ID()), isReleased) {
 		return
 	}

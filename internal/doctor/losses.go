@@ -73,7 +73,7 @@ func predictLoss(view *state.View, m *state.Member, answers func(id string) bool
 	// Without a quorum, only the holder can renew the lease of a protected container on another member.
 	for _, r := range view.Replications() {
 		losesHolder := r.Holder == m.ID || !answers(r.Holder)
-		if r.Protection.Armed && r.Owner != m.ID && answers(r.Owner) && losesHolder {
+		if r.Phase().IsArmed() && r.Owner != m.ID && answers(r.Owner) && losesHolder {
 			i, _ := view.Instance(r.Instance)
 			reason := "its lease on " + view.MemberName(r.Owner) + " expires without a quorum and its holder"
 			loss.StayDown = append(loss.StayDown, api.RolloutInstance{Project: i.Project, Name: i.Name, Reason: reason})

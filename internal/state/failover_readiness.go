@@ -29,7 +29,7 @@ func (v *View) FailoverObstacle(r *Replication) string {
 		return "the replica is damaged"
 	case r.Last.Obstacle != "":
 		return holderCannotStart + r.Last.Obstacle
-	case p.Draining || r.Activating != nil:
+	case p.Draining || r.Phase() == PhaseActivating:
 		return "the instance is being promoted"
 	}
 	return ""
@@ -51,7 +51,7 @@ func (v *View) MayRelease(r *Replication) bool {
 // IsReleased reports whether the owner of an instance has left it to the holder; see Protection.Released.
 func (v *View) IsReleased(instance string) bool {
 	r, ok := v.Replication(instance)
-	return ok && r.Protection.Released
+	return ok && r.Phase() == PhaseReleased
 }
 
 // OwnerIsEvacuated reports whether an instance's member runs no instances. That is a reason for the owner to disarm, but no
@@ -73,7 +73,7 @@ func (v *View) CheckClaim(r *Replication, failedAt time.Time) error {
 			return api.Errorf(api.Conflict, "%s", obstacle)
 		}
 	}
-	if !v.Has(FeatureSuspensions) && r.IsTooOld(failedAt) && !r.Protection.Claimed && !r.Protection.Awaiting {
+	if !v.Has(FeatureSuspensions) && r.IsTooOld(failedAt) && r.Phase() != PhaseClaimed && r.Phase() != PhaseAwaiting {
 		return api.Errorf(api.Conflict, "%s", SuspendedByAge.describe(r))
 	}
 	return nil

@@ -9,41 +9,43 @@ import (
 // FailoverState returns the field Failover of an api.Replica, and the reason if that is api.FailoverUnprotected.
 func (v *View) FailoverState(r *Replication, now time.Time) (state, reason string) {
 	i, _ := v.Instance(r.Instance)
-	p, unconfirmed := r.Protection, v.Unconfirmed(r) != ""
+	p, phase, unconfirmed := r.Protection, r.Phase(), v.Unconfirmed(r) != ""
 	switch {
 	case !p.Auto:
 		return api.FailoverManual, ""
 	case r.TakeoverFailure() != "":
 		return api.FailoverUnprotected, "it has not started after its takeover: " + r.TakeoverFailure()
-	case p.Claimed:
+	case phase == PhaseClaimed:
 		return api.FailoverClaimed, ""
 	case v.FailoverIsPaused() && !unconfirmed:
 		return api.FailoverPaused, ""
-	case (!i.Running || v.OwnerIsEvacuated(r) && !p.Released) && !unconfirmed && len(v.Members()) >= minFailoverMembers:
+	case (!i.Running || v.OwnerIsEvacuated(r) && phase != PhaseReleased) && !unconfirmed && len(v.Members()) >= minFailoverMembers:
 		return api.FailoverInactive, ""
 	}
 	if err := v.CheckClaim(r, now); err != nil {
 		return api.FailoverUnprotected, v.describeRefusedClaim(r, err)
 	}
-	owner, hasOwner := v.Member(r.Owner)
 	switch holder, _ := v.Member(r.Holder); {
 	case p.Problem != "":
 		return api.FailoverUnprotected, p.Problem
 	case holder.unavailable():
 		return api.FailoverUnprotected, "the holder of the replica is offline"
-	case p.Released:
-		return api.FailoverClaimed, "the owner has shut down after its last round; the holder takes over unless it is back within a minute"
 	case !v.keepsQuorumWithout(r.Owner):
 		return api.FailoverUnprotected, "the cluster would have no quorum without the owner"
-	case !p.Armed && (!hasOwner || owner.unavailable()):
-		return api.FailoverUnprotected, "the owner went offline while failover was not armed; use incus replica promote"
-	case !p.Armed:
-		return api.FailoverArming, ""
-	case p.Awaiting:
+	}
+	switch phase {
+	case PhaseArmed:
+		return api.FailoverProtected, ""
+	case PhaseAwaiting:
 		return api.FailoverProtected, "the holder waits up to " + v.FailoverGrace().String() +
 			" for the owner to boot; incus replica promote takes over now"
+	case PhaseReleased:
+		return api.FailoverClaimed, "the owner has shut down after its last round; the holder takes over unless it is back within a minute"
 	}
-	return api.FailoverProtected, ""
+	if owner, ok := v.Member(r.Owner); !ok || owner.unavailable() {
+		return api.FailoverUnprotected, "the owner went offline while failover was not armed; use incus replica promote"
+	}
+	return api.FailoverArming, ""
 }
 
 // keepsQuorumWithout reports whether a majority of the voters is online without a member.

@@ -173,3 +173,30 @@ func TestInterimRoundKeepsTheNextHolderAndItsFailure(t *testing.T) {
 		t.Errorf("after an interim round: %+v", r)
 	}
 }
+
+func TestPhaseFollowsATakeover(t *testing.T) {
+	w := armed(t)
+	takeover := func(step string) func() {
+		return func() {
+			w.must(KindReplicaTakeover, ReplicaTakeover{Instance: "i1", Generation: w.instance("i1").Generation, Step: step})
+		}
+	}
+	change := func(member string, verb lease.Verb) func() { return func() { w.changeLease(member, verb) } }
+	for n, step := range []struct {
+		do   func()
+		want TakeoverPhase
+	}{
+		{change("id2", LeaseAwait), PhaseAwaiting}, {change("id2", lease.Claim), PhaseClaimed}, {change("id2", lease.Cancel), PhaseArmed},
+		{change("id1", LeaseDisarm), PhaseDisarmed}, {change("id1", LeaseRelease), PhaseReleased}, {change("id2", LeaseAdopt), PhaseActivating},
+		{func() {
+			stopped := map[string]string{PowerKey: PowerStopped}
+			w.must(KindReplicaActivate, ReplicaActivate{ID: "i1", Generation: w.instance("i1").Generation, Config: stopped})
+		}, PhasePromoted},
+		{takeover(TakeoverStarting), PhaseStarting}, {takeover(TakeoverFailed), PhasePromoted}, {takeover(TakeoverKeep), PhaseDisarmed},
+	} {
+		step.do()
+		if r := w.replication(); r.Phase() != step.want || r.Phase().IsArmed() != r.Protection.Armed {
+			t.Fatalf("step %d: the phase is %d, want %d; %+v", n, r.Phase(), step.want, r)
+		}
+	}
+}

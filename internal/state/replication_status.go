@@ -32,7 +32,7 @@ func (r *Replication) overdue(now time.Time) bool {
 // State returns the state of an api.Replica.
 func (r *Replication) State(now time.Time) string {
 	switch {
-	case r.Activating != nil:
+	case r.Phase() == PhaseActivating:
 		return api.ReplicaPromoting
 	case r.Holder == "":
 		return api.ReplicaUnassigned

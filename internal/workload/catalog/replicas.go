@@ -18,7 +18,7 @@ func addReplicas(known map[string]bool, view *state.View, member, pool string) {
 	}
 	for _, r := range view.ReplicationsOn(member) {
 		for n, v := range r.Volumes {
-			if i, _ := view.Instance(r.Instance); r.Activating != nil && r.Owner == member {
+			if i, _ := view.Instance(r.Instance); r.Phase() == state.PhaseActivating && r.Owner == member {
 				known[placeKey(state.VolumePlace{Project: v.Project, Name: i.PromotedVolumeName(n)})] = true
 			}
 			if (r.Holder == member || r.NextHolder == member) && v.Pool == pool {

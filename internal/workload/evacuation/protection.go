@@ -126,7 +126,7 @@ func (w protectionWait) assess(view *state.View, r *state.Replication, now time.
 // AwaitedReplicas returns the instances whose replica awaits a first round that can be expected, or is being promoted.
 func AwaitedReplicas(view *state.View, now time.Time) (awaited []*state.Instance) {
 	for _, r := range view.Replications() {
-		if r.LacksFirstRound() && awaitsRound(view, r, now) || r.Activating != nil && r.Failure == "" {
+		if r.LacksFirstRound() && awaitsRound(view, r, now) || r.Phase() == state.PhaseActivating && r.Failure == "" {
 			i, _ := view.Instance(r.Instance)
 			awaited = append(awaited, i)
 		}

@@ -94,7 +94,7 @@ func (h *Holder) survey(ctx context.Context, view *state.View) (busy bool, err e
 	isReader := slices.ContainsFunc(asked, func(m *state.Member) bool { return m.ID == self })
 	h.mu.Lock()
 	for _, r := range view.Replications() {
-		if !r.Protection.Armed || r.Owner == self || h.seen[r.Owner] || !isReader && r.Holder != self {
+		if !r.Phase().IsArmed() || r.Owner == self || h.seen[r.Owner] || !isReader && r.Holder != self {
 			continue
 		}
 		busy = true

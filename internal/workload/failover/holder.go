@@ -119,12 +119,12 @@ func (h *Holder) attended(view *state.View) (rows []*state.Replication) {
 	released := map[string]time.Time{}
 	for _, r := range view.Replications() {
 		switch p, id := r.Protection, r.Instance; {
-		case p.Armed && r.Holder == member:
+		case r.Phase().IsArmed() && r.Holder == member:
 			armed[id] = h.armed[id]
 			if armed[id].IsZero() {
 				armed[id] = time.Now()
 			}
-		case p.Released && r.Holder == member:
+		case r.Phase() == state.PhaseReleased && r.Holder == member:
 			released[id] = h.released[id]
 		case p.Draining && r.Owner == member:
 			draining[id] = h.draining[id]
@@ -148,8 +148,8 @@ func (h *Holder) isDue(view *state.View, r *state.Replication, failed map[string
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := r.Protection
-	pending := p.Claimed || p.Awaiting || p.Seq < h.holderOf(r.Instance).Claim || p.Timeout.Less(view.FailoverTimeout())
-	return !p.Armed || pending || view.FailoverObstacle(r) != "" || h.wants(view, r, failed)
+	pending := p.Seq < h.holderOf(r.Instance).Claim || p.Timeout.Less(view.FailoverTimeout())
+	return r.Phase() != state.PhaseArmed || pending || view.FailoverObstacle(r) != "" || h.wants(view, r, failed)
 }
 
 // step returns the changes to propose. The claims among them must be saved first.
@@ -169,7 +169,7 @@ func (h *Holder) step(view *state.View, rows []*state.Replication, failed map[st
 			holder.Claim = max(holder.Claim, r.Protection.Seq)
 		case draining && time.Since(since) >= r.Protection.Timeout.Wait():
 			changes = append(changes, change(r, state.LeaseDrained))
-		case !r.Protection.Armed || r.Holder != holder.Member:
+		case !r.Phase().IsArmed() || r.Holder != holder.Member:
 		case view.FailoverObstacle(r) != "": // the owner's daemon may be dead
 			changes = append(changes, change(r, state.LeaseDisarm))
 		default:
@@ -192,13 +192,13 @@ func (h *Holder) stepArmed(view *state.View, r *state.Replication, holder *lease
 		wanted = false
 	}
 	if wanted && h.inGrace(view, r.Owner) {
-		return lease.Command{Verb: state.LeaseAwait, Seq: p.Seq}, !p.Awaiting
+		return lease.Command{Verb: state.LeaseAwait, Seq: p.Seq}, r.Phase() != state.PhaseAwaiting
 	}
 	command, ok := holder.Step(r.Lease(), wanted, time.Since(h.started))
 	switch {
 	case ok || wanted:
 		return command, ok
-	case p.Awaiting: // the owner's daemon cancels it too, but may be dead
+	case r.Phase() == state.PhaseAwaiting: // the owner's daemon cancels it too, but may be dead
 		return lease.Command{Verb: lease.Cancel, Seq: p.Seq}, h.silence(r.Owner) < p.Timeout.Silence()
 	}
 	timeout := view.FailoverTimeout()

@@ -132,7 +132,7 @@ func (o *Owner) reconcile(ctx context.Context, view *state.View, added []string)
 			changes = append(changes, state.LeaseChange{Instance: r.Instance, Command: s.Command})
 		case p.Armed && !o.wantsArmed(view, r), s.Fenced && s.Seq == p.Seq+1 && !p.Armed && !o.wantsArmed(view, r):
 			changes = append(changes, disarm) // the second case ends an Arm that has not been accepted
-		case p.Awaiting:
+		case r.Phase() == state.PhaseAwaiting:
 			changes = append(changes, change(r, lease.Cancel))
 		}
 	}

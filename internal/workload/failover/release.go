@@ -114,11 +114,11 @@ func (o *Owner) proposeRelease(ctx context.Context, id, problem string) (err err
 		view := o.cfg.Store.Local().View
 		r, ok := view.Replication(id)
 		switch {
-		case !ok || r.Owner != o.cfg.Store.ID() || r.Protection.Released || !view.MayRelease(r):
+		case !ok || r.Owner != o.cfg.Store.ID() || r.Phase() == state.PhaseReleased || !view.MayRelease(r):
 			return nil
 		case problem != "": // without a quorum, Retire has done what is possible
 			return o.cfg.propose(ctx, []state.LeaseChange{disarmForShutdown(r, "the owner has shut down, and "+problem)})
-		case r.Protection.Armed:
+		case r.Phase().IsArmed():
 			err = o.cfg.propose(ctx, []state.LeaseChange{change(r, state.LeaseDisarm)})
 		default:
 			err = o.cfg.propose(ctx, []state.LeaseChange{change(r, state.LeaseRelease)})
@@ -142,7 +142,7 @@ func (o *Owner) releases() []string {
 	defer o.mu.Unlock()
 	ids := slices.Collect(maps.Keys(o.released))
 	for _, r := range o.cfg.Store.Local().ReplicationsOn(o.cfg.Store.ID()) {
-		if r.Protection.Released && r.Owner == o.cfg.Store.ID() { // the record is lost
+		if r.Phase() == state.PhaseReleased && r.Owner == o.cfg.Store.ID() { // the record is lost
 			ids = append(ids, r.Instance)
 		}
 	}

@@ -89,7 +89,7 @@ func (s *Service) protectNewerReplicas(ctx context.Context, view *state.View, r 
 
 // mayReview reports whether the owner has yet to review its checkpoints, and nothing else is about to change them.
 func mayReview(view *state.View, r *state.Replication) bool {
-	return r.AwaitsReview(r.Owner) && r.Activating == nil && view.CheckData(r.Instance) == nil &&
+	return r.AwaitsReview(r.Owner) && r.Phase() != state.PhaseActivating && view.CheckData(r.Instance) == nil &&
 		view.CheckNotMoving(r.Instance) == nil && !view.HasReplicaLeftovers(r.Instance, r.Owner)
 }
 

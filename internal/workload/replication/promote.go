@@ -43,7 +43,7 @@ func (s *Service) TakeOver(ctx context.Context, r *state.Replication, by *api.Ev
 		switch {
 		case !exists || undone:
 			return true
-		case replicated && now.Activating != nil:
+		case replicated && now.Phase() == state.PhaseActivating:
 			failure = now.Failure
 			return failure != ""
 		}
@@ -69,7 +69,7 @@ func (s *Service) TakeOver(ctx context.Context, r *state.Replication, by *api.Ev
 // idempotent. view must be linearizable.
 func (s *Replicas) Activate(ctx context.Context, view *state.View, id string) error {
 	r, ok := view.Replication(id)
-	if !ok || r.Activating == nil {
+	if !ok || r.Phase() != state.PhaseActivating {
 		return nil
 	}
 	if view.HasMoveOn(id, r.Owner) { // its cleanup deletes volumes in the same places

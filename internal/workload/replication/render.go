@@ -35,7 +35,7 @@ func render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		Instance: i.Name, Project: i.Project, Owner: view.MemberName(r.Owner), OwnerOnline: isOnline(view, r.Owner), Holder: view.MemberName(r.Holder),
 		Epoch: r.Epoch, State: r.State(now), Interval: r.Interval.String(), AgeSeconds: -1, Failure: r.Failure,
 	}
-	if failure := r.TakeoverFailure(); failure != "" && r.Activating == nil {
+	if failure := r.TakeoverFailure(); failure != "" && r.Phase() != state.PhaseActivating {
 		shown.Failure = "it has not started after its takeover: " + failure
 	}
 	shown.HolderOnline, shown.HolderEvacuated = isOnline(view, r.Holder), view.HolderIsEvacuated(r)
@@ -44,7 +44,7 @@ func render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		shown.NextHolder = view.MemberName(r.NextHolder)
 	}
 	shown.Failover, shown.FailoverReason = view.FailoverState(r, now)
-	if r.Protection.Armed {
+	if r.Phase().IsArmed() {
 		shown.FailoverTimeout = int64(r.Protection.Timeout.Duration().Seconds())
 	}
 	if age, ok := r.Age(now); ok {

@@ -14,7 +14,7 @@ func awaitsTakeover(view *state.View, d *state.DivergedCopy) bool {
 	switch {
 	case !open:
 		return false
-	case r.Takeover.Starting: // if the new owner has failed meanwhile, the container may have run
+	case r.Phase() == state.PhaseStarting: // if the new owner has failed meanwhile, the container may have run
 		return isOnline(view, r.Owner)
 	case view.IsOnUnavailablePool(d):
 		return true
@@ -34,7 +34,7 @@ func (s *Service) decideTakeover(ctx context.Context, view *state.View, r *state
 	}
 	i, _ := view.Instance(r.Instance)
 	step := state.ReplicaTakeover{Instance: i.ID, Generation: i.Generation, Step: state.TakeoverKeep}
-	if !r.Takeover.Starting {
+	if r.Phase() != state.PhaseStarting {
 		complete, err := s.hasVolumesInPlace(ctx, view, d)
 		if err != nil {
 			return err
