@@ -263,7 +263,7 @@ var mayCall = map[string]Callers{
 
 	"GET /internal/instances/states":                Member,
 	"GET /internal/placement/capacity":              Member,
-	"POST /internal/placement/devices":              Member,
+	"POST /internal/placement/obstacle":             Member,
 	"POST /internal/placement/reserve":              Member,
 	"POST /internal/placement/release":              Member,
 	"POST /internal/cluster/leases":                 Member,

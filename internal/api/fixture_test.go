@@ -387,8 +387,8 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 		func(string) bool { return false }, func(netip.Addr) bool { return false })
 	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
-		CheckACLs: filters.Check,
-		Env:       env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
+		CheckRunnable: containers.CheckRunnable,
+		Env:           env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
 	})
 	t.Cleanup(placer.Close)
 	evacuator := evacuation.New(evacuation.Config{

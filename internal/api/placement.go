@@ -19,7 +19,7 @@ import (
 func launchOf(view *raftstore.View, project string, post api.InstancesPost, source *state.Instance) placement.Launch {
 	i := &state.Instance{
 		Project: project, Name: post.Name, Architecture: post.Architecture, Profiles: []string{api.DefaultProfile},
-		Config: map[string]string{}, Devices: map[string]map[string]string{},
+		Config: map[string]string{}, Devices: map[string]map[string]string{}, Running: post.Start,
 	}
 	l := placement.Launch{Instance: i, Source: source}
 	if source != nil {
@@ -29,6 +29,9 @@ func launchOf(view *raftstore.View, project string, post api.InstancesPost, sour
 	} else if post.Source.Type == "image" && post.Source.Server == "" {
 		if image, err := images.FindSource(view, project, post.Source); err == nil {
 			i.Architecture, i.Profiles, l.Size = image.Architecture, view.ImageProfiles(image, project), image.Size
+			for key, value := range image.Properties {
+				i.Config["image."+key] = value
+			}
 		}
 	}
 	if post.Profiles != nil {
@@ -38,6 +41,9 @@ func launchOf(view *raftstore.View, project string, post api.InstancesPost, sour
 	for name, device := range post.Devices {
 		i.Devices[name] = device
 	}
+	_ = instances.ApplyInstanceType(view.View, i, post.InstanceType) // the chosen member refuses an invalid one
+	// The type of the container is not known yet, and that of an application allows more NIC options.
+	i.Config[api.ApplicationKey] = "true"
 	return l
 }
 
@@ -83,8 +89,8 @@ func (s *Server) capacityGet(c *call, _ peer.None) (placement.Capacity, error) {
 	return s.cfg.Placement.Capacity(c.Context()), nil
 }
 
-func (s *Server) hostDevicesPost(c *call, devices placement.HostDevices) (missing string, err error) {
-	return s.cfg.Placement.Missing(c.Context(), devices), nil
+func (s *Server) obstaclePost(_ *call, all []*state.Instance) (string, error) {
+	return s.cfg.Placement.Obstacle(all), nil
 }
 
 func (s *Server) reservePost(c *call, req placement.Request) (member string, err error) {

@@ -335,7 +335,7 @@ func routeTable() []Route {
 		serve(applyProfile, anyMember, (*Server).applyProfileGet),
 		serve(profileDisksEndpoint, anyMember, (*Server).profileDisksPost),
 		serve(placement.CapacityEndpoint, anyMember, (*Server).capacityGet),
-		serve(placement.DevicesEndpoint, anyMember, (*Server).hostDevicesPost),
+		serve(placement.ObstacleEndpoint, anyMember, (*Server).obstaclePost),
 		serve(placement.ReserveEndpoint, anyMember, (*Server).reservePost),
 		serve(placement.ReleaseEndpoint, anyMember, (*Server).releasePost),
 		serve(guard.RenewEndpoint, anyMember, (*Server).leasesPost),

@@ -378,7 +378,7 @@ func (d *Daemon) buildServices() error {
 	}
 	d.openMachine()
 	d.placement = placement.New(placement.Config{
-		Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources, CheckACLs: d.acls.Check,
+		Env: d.env, Peer: d.peers.To, Memory: d.host.Memory, PoolResources: d.entities.PoolResources, CheckRunnable: d.instances.CheckRunnable,
 	})
 	d.tokens = tokens.New(d.env)
 	d.cfg.Membership.Lookup = d.cfg.Lookup

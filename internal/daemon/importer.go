@@ -1,16 +1,12 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
-	"maps"
-	"slices"
 
 	"incusd/api"
 	restapi "incusd/internal/api"
 	"incusd/internal/cluster/merge"
 	"incusd/internal/state"
-	"incusd/internal/workload/instances/spec"
 )
 
 // newImporter constructs the service that brings this server's data into a cluster.
@@ -35,27 +31,11 @@ func (d *Daemon) newImporter() *merge.Importer {
 }
 
 // checkRestart is merge.Config.CheckRestart.
-func (d *Daemon) checkRestart(ctx context.Context, view *state.View, i *state.Instance) error {
+func (d *Daemon) checkRestart(_ context.Context, view *state.View, i *state.Instance) error {
 	if now, err := d.host.Runtime.State(i.ID); err == nil && now.Status == api.Frozen && !now.Held {
 		return api.Errorf(api.InUse, "it is paused").WithHint("resume or stop it first")
 	}
-	config, devices := view.Expand(i)
-	if err := cmp.Or(spec.CheckStartable(config), spec.CheckDevices(view, i, devices)); err != nil {
-		return err
-	}
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		device := devices[name]
-		// The parent of a physical NIC is in the container.
-		if !spec.IsAttachedNIC(device) || device["parent"] == "" || device["nictype"] == "physical" || view.BridgeOf(i.Project, device) != nil {
-			continue
-		}
-		interfaces, err := d.entities.Interfaces(ctx)
-		if err == nil && !slices.ContainsFunc(interfaces, func(n api.Network) bool { return n.Name == device["parent"] }) {
-			return api.Errorf(api.BadRequest, "the parent %q of its device %q does not exist", device["parent"], name).
-				WithHint("create the interface, or remove the device")
-		}
-	}
-	return nil
+	return d.instances.CheckRunnable(view, i)
 }
 
 // runningTask is merge.Config.RunningTask. Sessions, such as those of incus exec, continue during a join.

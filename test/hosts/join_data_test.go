@@ -164,7 +164,7 @@ func TestJoinRefusesWhatWouldFailAfterIt(t *testing.T) {
 	}
 	for _, want := range []string{
 		"server1 has an interface of that name", `this server has an interface "br9"`, "it is paused", "Missing source path", "startup protection",
-		`parent "br8"`,
+		`Parent device "br8"`,
 	} {
 		if !strings.Contains(refusal, want) {
 			t.Errorf("the refusal lacks %q: %s", want, refusal)

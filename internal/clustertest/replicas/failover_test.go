@@ -510,11 +510,10 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 				fixture.Must(c.t, c.patch(api.InstancePut{Devices: map[string]api.ConfigMap{"eth9": device}}))
 				fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0/replica", api.ReplicaPost{Action: api.ReplicaSync}))
 			}
+			c.holder.Containers.SetMissing("absent0")
 			setNIC(api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "absent0"})
-			c.awaitState(c.third, api.FailoverUnprotected, `lacks the parent "absent0"`)
+			c.awaitState(c.third, api.FailoverUnprotected, `the parent "absent0" is missing`)
 			c.awaitArmed(false)
-			setNIC(api.ConfigMap{"type": "nic", "nictype": "bridged", "parent": "lo"})
-			c.awaitState(c.third, api.FailoverUnprotected, `"lo" is not a bridge`)
 			setNIC(api.ConfigMap{"type": "none"})
 			c.awaitState(c.third, api.FailoverProtected, "")
 		},

@@ -112,6 +112,9 @@ func checkCgroups(missing []string, v1 bool) []api.HostProblem {
 		remedy = "mount each with `mkdir -p /sys/fs/cgroup/NAME && mount -t cgroup -o NAME cgroup /sys/fs/cgroup/NAME`, " +
 			"or boot with cgroup v2 only"
 	}
+	if slices.Contains(missing, "memory") { // the device tree disables it, so the file has nothing to remove
+		remedy += "; on a Raspberry Pi, add cgroup_enable=memory to /boot/firmware/cmdline.txt and reboot"
+	}
 	return problem(api.SeverityWarning, findings.CgroupMissing,
 		fmt.Sprintf("cgroup controllers are missing (%s), so containers with the corresponding limits do not start",
 			strings.Join(missing, ", ")), remedy)

@@ -77,6 +77,8 @@ func TestMissingCgroupControllersAreNamedWithARemedy(t *testing.T) {
 		got := checkCgroups([]string{"memory", "pids"}, v1)
 		if len(got) != 1 || !strings.Contains(got[0].Cause, "memory, pids") || !strings.Contains(got[0].Remedy, remedy) {
 			t.Errorf("v1 = %t: %v", v1, got)
+		} else if !strings.Contains(got[0].Remedy, "add cgroup_enable=memory to /boot/firmware/cmdline.txt") {
+			t.Errorf("v1 = %t: the remedy does not work on a Raspberry Pi: %s", v1, got[0].Remedy)
 		}
 	}
 }

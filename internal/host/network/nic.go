@@ -74,25 +74,14 @@ func (m *Manager) Unplug(ctx context.Context, container, device string) error {
 }
 
 func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
-	var parent netlink.Link
-	if n.Kind != "p2p" {
-		var err error
-		if parent, err = find(n.Parent); err != nil {
-			return Plugged{}, err
-		}
-		if parent == nil {
-			return Plugged{}, api.Errorf(api.BadRequest, "Parent device %q doesn't exist", n.Parent)
-		}
+	parent, err := parentOf(n)
+	if err != nil {
+		return Plugged{}, err
 	}
-	if parent != nil && n.Kind == "physical" && parent.Type() == "bridge" { // many containers share it
+	if n.Kind == "physical" && parent.Type() == "bridge" { // many containers share it
 		n.Kind = "bridged"
 	}
-	if n.Kind == "bridged" {
-		if err := CheckBridge(n.Parent); err != nil {
-			return Plugged{}, err
-		}
-	}
-	n, err := m.withReservation(n)
+	n, err = m.withReservation(n)
 	if err != nil {
 		return Plugged{}, err
 	}
@@ -133,13 +122,33 @@ func (m *Manager) plug(ctx context.Context, n NIC) (Plugged, error) {
 	return record.Plugged, nil
 }
 
-// CheckBridge fails if this host has an interface of that name which is not a bridge.
-func CheckBridge(name string) error {
-	link, err := find(name)
-	if link != nil && link.Type() != "bridge" {
-		return api.Errorf(api.BadRequest, "Parent device %q is not a bridge", name).WithHint("use a bridge as the parent, or nictype=macvlan")
+// CheckNIC returns the error with which Plug would refuse a NIC because this host lacks its parent or nft. It changes nothing.
+func (m *Manager) CheckNIC(n NIC) error {
+	if old, _, _ := m.readNICRecord(n.Container, n.Device); old.NIC.Kind == "physical" && old.NIC.Parent == n.Parent {
+		return nil // the container has the parent
 	}
-	return err
+	if _, err := parentOf(n); err != nil || n.Kind == "macvlan" || n.Kind == "physical" { // only a veth pair gets rules
+		return explain(err)
+	}
+	return n.checkFilter()
+}
+
+// parentOf returns the parent of a NIC; nil for the kind p2p.
+func parentOf(n NIC) (netlink.Link, error) {
+	if n.Kind == "p2p" {
+		return nil, nil
+	}
+	parent, err := find(n.Parent)
+	switch {
+	case err != nil:
+		return nil, err
+	case parent == nil:
+		return nil, api.Errorf(api.BadRequest, "Parent device %q doesn't exist", n.Parent)
+	case n.Kind == "bridged" && parent.Type() != "bridge":
+		return nil, api.Errorf(api.BadRequest, "Parent device %q is not a bridge", n.Parent).
+			WithHint("use a bridge as the parent, or nictype=macvlan")
+	}
+	return parent, nil
 }
 
 // linkName derives a host interface name from the container and the device, so that it is stable across starts.

@@ -83,15 +83,23 @@ func filterChain(n NIC, hostName string) chain {
 	}
 }
 
+// checkFilter fails if a NIC has rules that this host cannot install.
+func (n NIC) checkFilter() error {
+	if len(n.rules()) > 0 && Firewall() == "none" {
+		return api.Errorf(api.DriverUnavailable, "NIC filtering and egress limits require nft, which is not installed").
+			WithHint("install the nftables package")
+	}
+	return nil
+}
+
 // filter installs or replaces the rules of an interface.
 func (m *Manager) filter(ctx context.Context, n NIC, hostName string) error {
 	c := filterChain(n, hostName)
 	if len(c.rules) == 0 {
 		return nil
 	}
-	if Firewall() == "none" {
-		return api.Errorf(api.DriverUnavailable, "NIC filtering and egress limits require nft, which is not installed").
-			WithHint("install the nftables package")
+	if err := n.checkFilter(); err != nil {
+		return err
 	}
 	if err := checkQuotable(hostName); err != nil {
 		return err

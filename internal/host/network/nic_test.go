@@ -1,7 +1,9 @@
 package network
 
 import (
+	"fmt"
 	"os"
+	"strings"
 	"testing"
 )
 
@@ -59,6 +61,27 @@ func TestNICNeedsAnExistingParent(t *testing.T) {
 		_, err := m.Plug(t.Context(), NIC{Container: "c1", Device: "eth0", Kind: kind, Parent: "nope0"})
 		if err == nil || err.Error() != `Parent device "nope0" doesn't exist` {
 			t.Errorf("%s: %v", kind, err)
+		}
+	}
+}
+
+func TestNICIsCheckedWithoutPluggingIt(t *testing.T) {
+	m := newTestManager(t, t.TempDir(), "c1")
+	must(t, m.writeNICRecord(nicRecord{NIC: NIC{Container: "c1", Device: "taken", Kind: "physical", Parent: "nope0"}}))
+	t.Setenv("PATH", t.TempDir())
+	for _, test := range []struct {
+		nic  NIC
+		want string
+	}{
+		{NIC{Device: "eth0", Kind: "macvlan", Parent: "lo"}, "<nil>"},
+		{NIC{Device: "taken", Kind: "physical", Parent: "nope0"}, "<nil>"},
+		{NIC{Device: "eth0", Kind: "physical", Parent: "nope0"}, `"nope0" doesn't exist`},
+		{NIC{Device: "eth0", Kind: "bridged", Parent: "lo"}, `"lo" is not a bridge`},
+		{NIC{Device: "eth0", Kind: "p2p", Settings: Settings{Egress: 1 << 20}}, "require nft"},
+	} {
+		test.nic.Container = "c1"
+		if err := m.CheckNIC(test.nic); !strings.Contains(fmt.Sprint(err), test.want) {
+			t.Errorf("%+v: %v", test.nic, err)
 		}
 	}
 }

@@ -18,6 +18,14 @@ import (
 	"incusd/api"
 )
 
+// CheckProxyNAT fails if this host cannot install the rules of a proxy device.
+func (m *Manager) CheckProxyNAT() error {
+	if Firewall() == "none" {
+		return errNoNFT()
+	}
+	return nil
+}
+
 // SetProxyNAT reconciles the rules of a proxy device in NAT mode. The target of rule is a static address of one of the
 // container's bridged NICs, or unspecified to select one.
 //

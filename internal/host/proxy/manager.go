@@ -31,6 +31,7 @@ const stepTimeout = 30 * time.Second
 
 // NAT manages the rules of devices in NAT mode; *network.Manager implements it.
 type NAT interface {
+	CheckProxyNAT() error
 	SetProxyNAT(ctx context.Context, container, device string, rule network.DNAT) (dynamic bool, err error)
 	RemoveProxyNAT(ctx context.Context, container, device string) error
 	ServerAt(protocol string, endpoint netip.AddrPort) (bridge string)
@@ -111,29 +112,19 @@ func (m *Manager) stopExited(ctx context.Context) {
 	}
 }
 
-// Check fails if a host port of one of a container's new or changed devices is taken. It changes nothing.
+// Check fails if a host port of one of a container's new or changed devices is taken, or if NAT is unavailable. It changes nothing.
 func (m *Manager) Check(container string, devices map[string]Device, selected func(device string) bool) error {
 	m.adoption.Do(m.adopt)
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		if !selected(name) {
 			continue
 		}
-		if err := m.checkPorts(container, name, devices); err != nil {
-			return errStart(name, err)
+		err := m.checkPorts(container, name, devices)
+		if err == nil && devices[name].usesRules() {
+			err = m.cfg.NAT.CheckProxyNAT()
 		}
-	}
-	return nil
-}
-
-// CheckClaims fails if a device of another container has a host port of these devices. Unlike Check it does not probe the
-// ports, so it suits a container that still runs on another member, which may share this network namespace.
-func (m *Manager) CheckClaims(container string, devices map[string]Device) error {
-	m.adoption.Do(m.adopt)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		if err := m.checkClaims(devices[name], container); err != nil {
-			return fmt.Errorf("device %q: %w", name, err)
+		if err != nil {
+			return errStart(name, err)
 		}
 	}
 	return nil
@@ -225,18 +216,17 @@ func (m *Manager) checkPorts(container, name string, devices map[string]Device) 
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock() // concurrent probes would see each other
-	if err := m.checkClaims(d, ""); err != nil {
+	if err := m.checkClaims(d); err != nil {
 		return err
 	}
 	return m.probe(d)
 }
 
-// checkClaims fails if another device has one of the ports. Rules bind no socket, so the kernel cannot tell. It ignores
-// the devices of the container except. The caller holds mu.
-func (m *Manager) checkClaims(d Device, except string) error {
+// checkClaims fails if another device has one of the ports. Rules bind no socket, so the kernel cannot tell. The caller holds mu.
+func (m *Manager) checkClaims(d Device) error {
 	for _, proxies := range m.proxies {
 		for _, other := range proxies {
-			if port, found := d.CommonPort(other.Device); found && other.container != except {
+			if port, found := d.CommonPort(other.Device); found {
 				return api.Errorf(api.BadRequest,
 					"Failed to listen on %s: address already in use by another proxy device", netip.AddrPortFrom(d.Listen.IP, port)).
 					WithHint("choose another address or port or, in a cluster, another member with --target")
@@ -262,7 +252,7 @@ func (m *Manager) start(ctx context.Context, container, name string, d Device) e
 	}
 	p := &proxy{container: container, name: name, record: record{Device: d, Init: init.pid}, init: init}
 	m.mu.Lock()
-	if err = m.checkClaims(d, ""); err == nil && d.usesRules() {
+	if err = m.checkClaims(d); err == nil && d.usesRules() {
 		err = m.probe(d)
 	}
 	if err == nil {

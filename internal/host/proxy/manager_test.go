@@ -91,6 +91,8 @@ func (h *fakeHost) RemoveProxyNAT(_ context.Context, container, device string) e
 	return nil
 }
 
+func (*fakeHost) CheckProxyNAT() error { return nil }
+
 func (*fakeHost) ServerAt(string, netip.AddrPort) string { return "" }
 
 // summary describes the rules as CONTAINER/DEVICE=LISTEN_PORT>TARGET_PORT, in order.
@@ -158,12 +160,12 @@ func TestPortBelongsToOneContainer(t *testing.T) {
 	m, _ := h.run(t)
 	must(t, apply(t, m, "c1", "a=8001>80"))
 	same := natDevices(t, "b=8001>80")
-	for _, err := range []error{m.Check("c2", same, everyDevice), m.CheckClaims("c2", same), apply(t, m, "c2", "b=8001>80")} {
+	for _, err := range []error{m.Check("c2", same, everyDevice), apply(t, m, "c2", "b=8001>80")} {
 		if !errors.Is(err, api.BadRequest) || !strings.Contains(err.Error(), "already in use by another proxy device") {
 			t.Errorf("got %v", err)
 		}
 	}
-	must(t, m.CheckClaims("c1", same))
+	must(t, m.Check("c1", same, everyDevice))
 	h.requireRules(t, "c1/a=8001>80")
 
 	must(t, m.Remove(t.Context(), "c1"))
@@ -231,8 +233,8 @@ func TestNextDaemonAdoptsTheDevicesOfRunningContainers(t *testing.T) {
 		must(t, os.WriteFile(m.recordPath("c2", name), []byte("{"), 0o600))
 	}
 	m, _ = h.run(t)
-	must(t, m.CheckClaims("c3", natDevices(t, "a=8001>80")))
-	if m.CheckClaims("c3", natDevices(t, "a=8002>80")) == nil {
+	must(t, m.Check("c3", natDevices(t, "a=8001>80"), everyDevice))
+	if m.Check("c3", natDevices(t, "a=8002>80"), everyDevice) == nil {
 		t.Error("the port of an adopted device is free")
 	}
 	h.requireRules(t, "c2/a=8002>80")

@@ -21,6 +21,13 @@ func hasAppArmor() bool {
 	return strings.HasPrefix(string(enabled), "Y")
 }
 
+// hasAppArmorParser looks in the PATH that LXC gets.
+func hasAppArmorParser() bool {
+	_, inUsr := exec.LookPath("/usr/sbin/apparmor_parser")
+	_, inRoot := exec.LookPath("/sbin/apparmor_parser")
+	return inUsr == nil || inRoot == nil
+}
+
 // unprivilegedRules allow the mounts of systemd's service sandboxes. The user namespace limits what they can expose.
 const unprivilegedRules = "mount,"
 
@@ -55,6 +62,9 @@ func (c *config) appArmor(s Spec) error {
 	c.set("apparmor.profile", "generated")
 	if s.AppArmor != "" && !hasAppArmor() {
 		return errors.New("raw.apparmor requires AppArmor, which is not available on this host")
+	}
+	if hasAppArmor() && !hasAppArmorParser() && rawValue(s.Raw, "apparmor.profile") == "" {
+		return errors.New("AppArmor is enabled on this host, but apparmor_parser is missing: install the apparmor package")
 	}
 	rules := unprivilegedRules
 	if s.Privileged {

@@ -17,7 +17,8 @@ type Modules string
 // ModulesPart names the kernel modules where Change expects the name of a device.
 const ModulesPart = "/modules"
 
-func (m Modules) load(ctx context.Context) error {
+// load loads the modules that the kernel lacks. flags are for modprobe.
+func (m Modules) load(ctx context.Context, flags ...string) error {
 	for _, name := range api.ParseList(string(m)) {
 		if strings.ContainsAny(name, "/.") { // modprobe would load a file
 			return api.Errorf(api.BadRequest, "Invalid kernel module name %q", name)
@@ -25,7 +26,7 @@ func (m Modules) load(ctx context.Context) error {
 		if _, err := os.Stat("/sys/module/" + strings.ReplaceAll(name, "-", "_")); err == nil {
 			continue
 		}
-		if _, messages, err := bounded.Run(exec.CommandContext(ctx, "modprobe", "--use-blacklist", "--", name)); err != nil {
+		if _, messages, err := bounded.Run(exec.CommandContext(ctx, "modprobe", append(flags, "--use-blacklist", "--", name)...)); err != nil {
 			return api.Errorf(api.BadRequest, "Failed to load kernel module %q: %.8192s", name, cmp.Or(strings.TrimSpace(messages), err.Error())).
 				WithHint("install the module and the kmod package on the host, or remove the module from linux.kernel_modules")
 		}

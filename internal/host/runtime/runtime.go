@@ -24,6 +24,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -67,6 +68,8 @@ type Runtime struct {
 	addressCache   func() (*addressCache, error)
 	// lxcTimeout bounds the start and the cleanup of a container. LXC is killed when it expires.
 	lxcTimeout time.Duration
+	// checked is when CheckSpec has last seen Check succeed.
+	checked atomic.Pointer[time.Time]
 }
 
 // State is the status of a container. PID is the host PID of its init. It and StartedAt are zero unless the container

@@ -52,6 +52,10 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 		}
 		if st.target != nil {
 			out.Target = st.target.Name
+		} else if st.instance.Running && member == s.cfg.Store.ID() {
+			if err := s.cfg.Instances.CheckRunnable(view, st.instance); err != nil {
+				out.Reason += "; it would not start here again: " + err.Error()
+			}
 		}
 		for _, e := range st.excluded {
 			out.Excluded = append(out.Excluded, api.ClusterExclusion{Member: e.Member, Reason: e.Reason})

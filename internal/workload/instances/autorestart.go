@@ -7,7 +7,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/state"
-	"incusd/internal/workload/instances/spec"
 )
 
 // A container that awaits an automatic restart is stopped, and its row still says that it should run. The delay is only in the
@@ -65,7 +64,7 @@ func (r *runner) startOrDelay(ctx context.Context, view *state.View, i *state.In
 // restartUnhealthy stops a running container and starts it again. It leaves a container running whose start would be refused.
 func (r *runner) restartUnhealthy(ctx context.Context, view *state.View, i *state.Instance) error {
 	config, _ := view.Expand(i)
-	if err := r.checkRestartable(ctx, view, i, config); err != nil {
+	if err := r.checkRestartable(ctx, view, i); err != nil {
 		r.scheduleRestart(i, "it was unhealthy, and could not be restarted: "+err.Error())
 		return nil
 	}
@@ -90,11 +89,11 @@ func (r *runner) mayBeSaving() bool {
 }
 
 // checkRestartable returns the first known reason for which a container must not be killed, or its start would be refused.
-func (r *runner) checkRestartable(ctx context.Context, view *state.View, i *state.Instance, config map[string]string) error {
+func (r *runner) checkRestartable(ctx context.Context, view *state.View, i *state.Instance) error {
 	if r.mayBeSaving() {
 		return fmt.Errorf("it may still be shutting down; to kill it: incus restart --force %s", commandTarget(i))
 	}
-	if err := cmp.Or(r.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+	if err := cmp.Or(r.checkMayRun(view, i), r.CheckRunnable(view, i)); err != nil {
 		return err
 	}
 	if err := r.cfg.Replicas.CheckPools(ctx, view, r.id); err != nil {

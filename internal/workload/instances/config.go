@@ -35,7 +35,7 @@ type Records interface {
 
 // Runtime runs containers; *runtime.Runtime implements it.
 type Runtime interface {
-	Check() error
+	CheckSpec(ctx context.Context, s runtime.Spec) error
 	Start(ctx context.Context, s runtime.Spec) error
 	Shutdown(ctx context.Context, name string, mayKill bool) (killed bool, err error)
 	DescribeStop(name string, mayKill bool) string
@@ -96,6 +96,7 @@ type Volumes interface {
 
 // NICs manages the host side of containers' NICs; *network.Manager implements it.
 type NICs interface {
+	CheckNIC(n network.NIC) error
 	Plug(ctx context.Context, n network.NIC) (network.Plugged, error)
 	Unplug(ctx context.Context, container, device string) error
 	Reserve(networkID, network string, hosts map[string]network.Host) error
@@ -117,7 +118,6 @@ type ACLs interface {
 // Proxies runs the proxy devices of containers; *proxy.Manager implements it.
 type Proxies interface {
 	Check(container string, devices map[string]proxy.Device, selected func(device string) bool) error
-	CheckClaims(container string, devices map[string]proxy.Device) error
 	Apply(ctx context.Context, id string, devices map[string]proxy.Device, required func(string) bool, missing map[string]error) error
 	Remove(ctx context.Context, container string) error
 	Logs(container string) ([]string, error)

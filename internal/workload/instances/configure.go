@@ -168,7 +168,7 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	if container.NICs, err = spec.RuntimeNICs(view, i, reject); err != nil {
 		return err
 	}
-	if err := r.checkProxies(view, i, required); err != nil {
+	if err := r.cfg.Proxies.Check(r.id, spec.Proxies(view, i), required); err != nil {
 		return err
 	}
 	if err := r.cfg.Runtime.Change(ctx, container, required, missing, hotplug{host: r.host, volatile: volatile}); err != nil {

@@ -79,7 +79,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 	if err := validate.Profiles(view.View, project, i.Profiles); err != nil {
 		return nil, err
 	}
-	if err := applyInstanceType(view.View, i, post.InstanceType); err != nil {
+	if err := ApplyInstanceType(view.View, i, post.InstanceType); err != nil {
 		return nil, err
 	}
 	validate.DropUnsafeVolatile(view.View, i, by)

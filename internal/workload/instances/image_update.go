@@ -13,7 +13,6 @@ import (
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances/rootdiff"
-	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/snapshots"
 )
 
@@ -170,8 +169,7 @@ func (u *imageUpdate) check(ctx context.Context, view *state.View, i *state.Inst
 	if !i.Running {
 		return nil
 	}
-	config, _ := view.Expand(i)
-	if err := cmp.Or(u.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+	if err := cmp.Or(u.checkMayRun(view, i), u.CheckRunnable(view, i)); err != nil {
 		return err
 	}
 	return u.admit(ctx, i)

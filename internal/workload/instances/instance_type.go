@@ -37,8 +37,8 @@ func parseInstanceType(text string) (instanceType, error) {
 	return t, nil
 }
 
-// applyInstanceType gives a new instance the limits of an instance type, unless it has its own.
-func applyInstanceType(view *state.View, i *state.Instance, text string) error {
+// ApplyInstanceType gives a new instance the limits of an instance type, unless it has its own.
+func ApplyInstanceType(view *state.View, i *state.Instance, text string) error {
 	t, err := parseInstanceType(text)
 	if err != nil {
 		return err

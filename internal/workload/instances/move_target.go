@@ -1,12 +1,12 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"slices"
 
 	"incusd/api"
 	"incusd/internal/collect"
@@ -37,49 +37,16 @@ func (c *Containers) CheckArrival(before, after *state.View, id string) error {
 	if !next.Running && next.MemberID == former.MemberID {
 		return validate.ChangedDevices(after, former, next)
 	}
-	if err := checkDevices(after, next, c.cfg.Log); err != nil {
+	if quiet := slog.New(slog.DiscardHandler); next.Running {
+		err = c.checkRunnable(after, next, quiet)
+	} else {
+		_, err = c.checkHostDevices(after, next, quiet)
+	}
+	if err != nil {
 		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
-			WithHint("provide the device there, change it with --device, or choose another member")
+			WithHint("%s", cmp.Or(api.AsError(err).Hint, "fix that on the member, change the instance, or choose another member"))
 	}
-	if !next.Running {
-		return nil
-	}
-	if err := c.checkACLs(after, next); err != nil {
-		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
-			WithHint("see incus cluster doctor, or choose another member")
-	}
-	if err := c.cfg.Proxies.CheckClaims(id, spec.Proxies(after, next)); err != nil {
-		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).
-			WithHint("change the device's listen address with --device, or choose another member")
-	}
-	config, _ := after.Expand(next)
-	if err := spec.CheckStartable(config); err != nil {
-		return err
-	}
-	return c.cfg.Runtime.Check()
-}
-
-// checkDevices rejects an instance with a device that this host lacks.
-func checkDevices(view *state.View, i *state.Instance, log *slog.Logger) error {
-	reject := func(name string, err error) error { return fmt.Errorf("device %q: %w", name, err) }
-	config, devices := view.Expand(i)
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		err := spec.CheckSource(view, i, name, devices[name])
-		if err == nil && spec.IsAttachedNIC(devices[name]) {
-			// A conflict on an overlay is the same on every member, and must not pin a stopped instance.
-			if _, err = spec.NIC(view, i, name, devices[name]); err == nil && (i.Running || !view.HasIncompleteEndpoint(i.ID)) {
-				err = validate.NICAtStart(view, i, name, devices[name], log)
-			}
-		}
-		if err != nil {
-			return reject(name, err)
-		}
-	}
-	diskless := i.Clone() // disks need their mounts
-	diskless.Profiles, diskless.Config, diskless.Devices = nil, config, devices
-	maps.DeleteFunc(devices, func(_ string, device map[string]string) bool { return device["type"] == "disk" })
-	_, err := spec.Build(view, diskless, spec.Host{}, reject)
-	return err
+	return nil
 }
 
 // arrivedRow returns an instance in the state after its switch, with this host's ID map and without the traces of its last

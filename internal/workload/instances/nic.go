@@ -9,7 +9,6 @@ import (
 
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
-	"incusd/internal/workload/acls"
 	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/instances/validate"
 )
@@ -19,11 +18,6 @@ import (
 func (r *runner) plugNICs(ctx context.Context, view *state.View, i *state.Instance) (nics []runtime.NIC, hostNames map[string]string, err error) {
 	_, devices := view.Expand(i)
 	attached := slices.DeleteFunc(slices.Sorted(maps.Keys(devices)), func(name string) bool { return !spec.IsAttachedNIC(devices[name]) })
-	for _, name := range attached {
-		if err := validate.NICAtStart(view, i, name, devices[name], r.cfg.Log); err != nil {
-			return nil, nil, errStartValidation(name, err)
-		}
-	}
 	hostNames = map[string]string{}
 	for _, name := range attached {
 		nic, hostName, err := r.plug(ctx, view, i, name, devices[name])
@@ -58,12 +52,6 @@ func (r *runner) plug(ctx context.Context, view *state.View, i *state.Instance, 
 	plugged, err := r.plugFenced(ctx, n)
 	nic.Link = plugged.Link
 	return nic, plugged.HostName, err
-}
-
-// checkACLs fails if this host could not filter the NICs of an instance.
-func (h *host) checkACLs(view *state.View, i *state.Instance) error {
-	_, devices := view.Expand(i)
-	return h.cfg.ACLs.Check(h.ctx, acls.BridgesOf(view, i.Project, devices))
 }
 
 // unplug removes the host side of a stopped container's NICs. A failure holds up nothing else, and is retried.

@@ -13,11 +13,6 @@ import (
 
 func allDevices(string) bool { return true }
 
-// checkProxies fails if a required proxy device needs a port that is taken, before anything has changed.
-func (r *runner) checkProxies(view *state.View, i *state.Instance, required func(device string) bool) error {
-	return r.cfg.Proxies.Check(r.id, spec.Proxies(view, i), required)
-}
-
 // startProxies starts the proxy devices of a container that has just started. If one fails, it kills the container.
 func (r *runner) startProxies(ctx context.Context, view *state.View, i *state.Instance) error {
 	err := r.cfg.Proxies.Apply(ctx, r.id, spec.Proxies(view, i), allDevices, runtime.Missing{})

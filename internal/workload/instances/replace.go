@@ -13,7 +13,6 @@ import (
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/workload/instances/spec"
 )
 
 // A Replacement is new content for an instance.
@@ -264,8 +263,7 @@ func (t *restoration) draft(view *state.View, i *state.Instance) (*state.Instanc
 	if status, err := t.status(t.id); err != nil || !isActive(status) {
 		return next, err
 	}
-	config, _ := view.Expand(next)
-	if err := cmp.Or(t.checkMayRun(view, i), spec.CheckStartable(config)); err != nil {
+	if err := cmp.Or(t.checkMayRun(view, i), t.CheckRunnable(view, next)); err != nil {
 		return nil, api.AsError(err).WithHint("it could not be started again after the restore; stop it first: incus stop %s", i.Name)
 	}
 	return next, nil

@@ -2,7 +2,6 @@ package instances
 
 import (
 	"sync/atomic"
-	"time"
 
 	"incusd/internal/controller"
 	"incusd/internal/lock"
@@ -16,8 +15,6 @@ import (
 type Containers struct {
 	*host
 	runners *runnerSet
-	// runtimeChecked is the time of the last success of checkRuntime.
-	runtimeChecked atomic.Pointer[time.Time]
 }
 
 // NewContainers returns the Containers of this member. They are not reconciled until their Service runs.

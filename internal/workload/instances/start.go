@@ -219,6 +219,10 @@ func (r *runner) rollBackStart(ctx context.Context, before *state.Instance) erro
 // launch mounts the volumes, applies the templates, plugs the NICs and starts the container. It returns the volatile keys
 // with the host-side interface names.
 func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance) (hostNames map[string]string, err error) {
+	r.cfg.ACLs.Refresh(ctx) // retries rules that have failed
+	if err := r.checkRunnable(view, i, r.cfg.Log); err != nil {
+		return nil, err
+	}
 	attach := &attachment{host: r.host, instance: r.id}
 	defer func() { attach.end(err == nil) }()
 	container, rootDir, err := r.buildSpec(ctx, view, i, attach, errStartValidation)
@@ -226,9 +230,6 @@ func (r *runner) launch(ctx context.Context, view *state.View, i *state.Instance
 		return nil, err
 	}
 	if err := addApplication(view, i, rootDir, &container); err != nil {
-		return nil, err
-	}
-	if err := r.checkProxies(view, i, allDevices); err != nil {
 		return nil, err
 	}
 	if err := applyTemplates(ctx, view, i, rootDir); err != nil {

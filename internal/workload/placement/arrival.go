@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )
@@ -39,7 +40,6 @@ func (p *Planner) PlaceArrival(ctx context.Context, a Arrival) (*state.Member, e
 		return nil, err
 	}
 	sv := p.service.newSurvey(&req, measureTimeout+time.Second, p.capacities)
-	sv.answers = p.devices
 	for ctx.Err() == nil {
 		d := Choose(req, p.ledger.candidates(&req, sv))
 		if d.Member == nil {
@@ -87,6 +87,7 @@ func describeArrival(view *state.View, a Arrival) (whole Request, parts []Reques
 		}
 	}
 	whole.Avoid = a.Avoid
+	whole.Instances = collect.Map(a.Instances, func(i *state.Instance) *state.Instance { return withProfiles(view, i) })
 	if m, ok := view.MemberByName(a.Former); ok {
 		whole.Former = m.ID
 	}
@@ -108,6 +109,6 @@ func (s *Service) Responds(ctx context.Context, m *state.Member) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
 	defer cancel()
-	_, err := DevicesEndpoint.Call(ctx, s.cfg.Peer, m, HostDevices{}) // the cheapest question
+	_, err := peer.Ping.Call(ctx, s.cfg.Peer, m, peer.None{})
 	return err == nil || errors.As(err, new(*peer.Refusal))
 }

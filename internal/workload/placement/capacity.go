@@ -3,10 +3,6 @@ package placement
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
-	"net"
-	"os"
 	"time"
 
 	"incusd/internal/collect"
@@ -51,21 +47,11 @@ func (s *Service) Capacity(ctx context.Context) Capacity {
 	return c
 }
 
-// Missing describes a path, an interface or a packet filter that this host lacks; "" if it has all.
-func (s *Service) Missing(ctx context.Context, h HostDevices) string {
-	if len(h.Bridges) > 0 {
-		if err := s.cfg.CheckACLs(ctx, h.Bridges); err != nil {
+// Obstacle returns why this member could not run one of the instances; "" if it could run each.
+func (s *Service) Obstacle(instances []*state.Instance) string {
+	for _, i := range instances {
+		if err := s.cfg.CheckRunnable(s.cfg.Store.Local().View, i); err != nil {
 			return err.Error()
-		}
-	}
-	for _, path := range h.Paths {
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			return fmt.Sprintf("host path %q does not exist", path)
-		}
-	}
-	for _, name := range h.Interfaces {
-		if _, err := net.InterfaceByName(name); err != nil {
-			return fmt.Sprintf("network interface %q does not exist", name)
 		}
 	}
 	return ""

@@ -25,6 +25,8 @@ type Request struct {
 	// Architecture is "" for any.
 	Architecture string
 	Devices      map[string]map[string]string
+	// Instances are checked by the winner; see Service.Obstacle. A move has none, because its Verifier checks the target.
+	Instances []*state.Instance
 	// Memory and Disk, by pool, are what the instance needs. MemoryLimit and DiskLimit are what it may grow to.
 	Memory          int64
 	MemoryLimit     MemoryLimit
@@ -52,8 +54,10 @@ type Candidate struct {
 	*state.Member
 	// Excluded is the caller's reason not to use the member; "" if it has none.
 	Excluded string
-	// Lack says why a device of the instance would not work on the member, or that the member does not respond.
+	// Lack says which pool, network or volume of the instance the member lacks, or that the member does not respond.
 	Lack string
+	// Obstacle is the member's own reason why it could not run the instance.
+	Obstacle string
 	// PortConflict says why a new instance could not publish a port on the member.
 	PortConflict string
 	// Instances counts the member's instances, and Peers those in the request's placement group.
@@ -111,9 +115,9 @@ func (d Decision) MayChange() bool {
 }
 
 // Choose selects the member for an instance. Among those that may host it, it prefers, in this order: a member that has
-// the instance's devices, memory and pool space; the former member of a restored instance; one that can publish its ports;
-// the fewest instances of the placement group on the member, then in its failure domain; the holder of its replica; enough
-// headroom; the fewest instances.
+// the instance's devices, memory and pool space; one that can run it; the former member of a restored instance; one that can
+// publish its ports; the fewest instances of the placement group on the member, then in its failure domain; the holder of its
+// replica; enough headroom; the fewest instances.
 func Choose(req Request, candidates []Candidate) Decision {
 	var d Decision
 	var left []*Candidate
@@ -274,6 +278,7 @@ func (req *Request) preferences(all []Candidate) []preference {
 	}
 	return []preference{
 		avoid(req.lack, "has the devices, memory and pool space"),
+		avoid(func(c *Candidate) string { return c.Obstacle }, "can run the container"),
 		{
 			score: func(c *Candidate) int { return map[bool]int{false: 1}[c.ID == req.Former] },
 			won:   func(*Candidate) string { return "has the name of its former member" },

@@ -37,6 +37,10 @@ func TestChooseExplainsItsDecision(t *testing.T) {
 		{"fewest instances", Request{}, func([]Candidate) {}, "m1: fewest instances (0)", ""},
 		{"more free memory alone does not count", Request{}, func(m []Candidate) { m[2].Capacity.Memory.Free = 60 * gib }, "m1: fewest instances (0)", ""},
 		{"unknown capacity is sufficient", Request{Memory: gib, Strict: true}, func(m []Candidate) { m[0].Capacity = Capacity{} }, "m1: fewest instances (0)", ""},
+		{"an obstacle", Request{}, func(m []Candidate) { m[0].Obstacle = "no LXC" }, "m2: can run the container; fewest instances (1)", "m1: no LXC"},
+		{"an obstacle beats a missing volume", Request{}, func(m []Candidate) {
+			m[0].Lack, m[1].Obstacle, m[2].Lack = "no volume", "no LXC", "no volume"
+		}, "m2: has the devices, memory and pool space", "m1, m3: no volume"},
 		{"preferred in a tie", Request{Prefer: "m2"}, func(m []Candidate) { m[0].Instances, m[2].Instances = 1, 1 }, "m2: one of 3 members with the fewest instances (1)", ""},
 		{"preferred only in a tie", Request{Prefer: "m2"}, func([]Candidate) {}, "m1: fewest instances (0)", ""},
 		{"unavailable", Request{}, func(m []Candidate) {
@@ -120,19 +124,5 @@ func TestExplanationStaysShortInALargeCluster(t *testing.T) {
 	text := Choose(Request{Strict: true}, all).Explain()
 	if len(text) > 300 || !strings.HasPrefix(text, "m1, m51, m101 and 7 more: reason 0;") || !strings.HasSuffix(text, "45 more reasons") {
 		t.Error(text)
-	}
-}
-
-func TestHostDevicesLeaveOutOptionalAndManagedOnes(t *testing.T) {
-	got := hostDevices(map[string]map[string]string{
-		"a": {"type": "disk", "source": "/srv", "path": "/mnt"},
-		"b": {"type": "disk", "source": "/opt", "path": "/opt", "required": "false"},
-		"c": {"type": "disk", "pool": "local", "source": "data", "path": "/data"},
-		"d": {"type": "unix-char", "path": "/dev/ttyS9"},
-		"e": {"type": "nic", "nictype": "macvlan", "parent": "eno1"},
-		"f": {"type": "nic", "network": "br0"},
-	})
-	if !slices.Equal(got.Paths, []string{"/srv", "/dev/ttyS9"}) || !slices.Equal(got.Interfaces, []string{"eno1"}) {
-		t.Errorf("%+v", got)
 	}
 }

@@ -3,8 +3,8 @@
 // Choose is the decision: a pure function of a Request and its Candidates, which explains its result. A Planner derives
 // the candidates from the replicated state, and asks only the winning member for its free memory and pool space, so the
 // cost of a launch does not grow with the cluster. Measurements are never written to the log.
-// All members are asked only if the winner lacks a host path or interface that the instance needs, or cannot enforce its
-// ACLs. An idle cluster measures nothing.
+// The winner also says whether it could start the instance. All members are asked that only if the winner could not, or does
+// not respond. An idle cluster measures nothing.
 //
 // Launches of a placement group are decided by the leader, which counts each one until its row exists. These
 // reservations are in memory: launches that overlap a change of the leader may share a member.

@@ -28,8 +28,8 @@ const (
 
 // A Launch is a new instance.
 type Launch struct {
-	// Instance has the project, name, profiles, configuration, devices and, if it is known, the architecture. An instance
-	// in a placement group must have a name.
+	// Instance has the project, name, profiles, configuration, devices, desired power state and, if it is known, the
+	// architecture. An instance in a placement group must have a name.
 	Instance *state.Instance
 	// Target is a member's name, "@" and a cluster group's name, or empty.
 	Target string
@@ -66,7 +66,9 @@ func (s *Service) ForLaunch(ctx context.Context, view *raftstore.View, l Launch)
 	for pool := range req.Disk {
 		req.Disk[pool] = l.Size
 	}
-	if !hostDevices(req.Devices).isEmpty() && view.PermitInstance(nil, i) != nil {
+	if view.PermitInstance(nil, i) == nil {
+		req.Instances = []*state.Instance{withProfiles(view.View, i)}
+	} else {
 		req.Devices = nil // the choice must not reveal which host has a path that the project may not use
 	}
 	if l.Source != nil {

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"time"
 
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 
@@ -33,8 +32,6 @@ type Planner struct {
 	capacities map[string]measurement
 	// ceilings has the first measurement of each member. A later one lacks the usage of containers that have just started.
 	ceilings map[string]Capacity
-	// devices has the answers about host devices; see survey.
-	devices *lock.Map[*string]
 	// placed has the decisions by instance ID.
 	placed map[string]placed
 }
@@ -65,7 +62,6 @@ func (p *Planner) Update(view *state.View, pending map[string]bool, leaving ...*
 		}
 	}
 	clear(p.capacities)
-	p.devices = new(lock.Map[*string])
 	for id, load := range p.ledger.loads {
 		load.ceiling = p.ceilings[id]
 	}
@@ -109,7 +105,6 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 	}
 	maps.Copy(req.Disk, move.Disk)
 	sv := p.service.newSurvey(&req, measureTimeout+time.Second, p.capacities)
-	sv.answers = p.devices
 	sv.excluded[i.MemberID] = "current member"
 	verified := map[string]map[string]int64{} // the results of Verify, by member ID
 	for ctx.Err() == nil {

@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -86,27 +85,10 @@ func missingVolume(view *state.View, req *Request, member string) string {
 	return ""
 }
 
-// HostDevices are the paths and network interfaces that an instance needs on its host.
-type HostDevices struct {
-	Paths      []string `json:"paths,omitempty"`
-	Interfaces []string `json:"interfaces,omitempty"`
-	// Bridges may require that the host enforces ACLs; see acls.BridgesOf.
-	Bridges map[string]bool `json:"bridges,omitempty"`
-}
-
-func (h HostDevices) isEmpty() bool { return len(h.Paths)+len(h.Interfaces)+len(h.Bridges) == 0 }
-
-func hostDevices(devices map[string]map[string]string) (h HostDevices) {
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		switch device := devices[name]; {
-		case spec.IsOptional(device):
-		case device["type"] == "nic" && device["parent"] != "":
-			h.Interfaces = append(h.Interfaces, device["parent"])
-		case device["type"] == "disk" && device["pool"] == "" && strings.HasPrefix(device["source"], "/"):
-			h.Paths = append(h.Paths, device["source"])
-		case (device["type"] == "unix-char" || device["type"] == "unix-block") && device["major"] == "":
-			h.Paths = append(h.Paths, cmp.Or(device["source"], device["path"]))
-		}
-	}
-	return h
+// withProfiles returns an instance with the settings of its profiles, because the member that checks it may have older ones.
+func withProfiles(view *state.View, i *state.Instance) *state.Instance {
+	expanded := i.Clone()
+	expanded.Config, expanded.Devices = view.Expand(i)
+	expanded.Profiles = nil
+	return expanded
 }

@@ -7,13 +7,14 @@ import (
 	"incusd/api"
 	"incusd/internal/controller"
 	"incusd/internal/peer"
+	"incusd/internal/state"
 )
 
 // The calls that members serve to each other.
 var (
 	CapacityEndpoint = peer.Get[Capacity]("/internal/placement/capacity")
-	// DevicesEndpoint names a host device that the member lacks.
-	DevicesEndpoint = peer.Post[HostDevices, string]("/internal/placement/devices")
+	// ObstacleEndpoint returns the result of Service.Obstacle.
+	ObstacleEndpoint = peer.Post[[]*state.Instance, string]("/internal/placement/obstacle")
 	// ReserveEndpoint lets the leader place a launch of a placement group, and returns the member's ID.
 	ReserveEndpoint = peer.Post[Request, string]("/internal/placement/reserve")
 	ReleaseEndpoint = peer.Post[Request, peer.None]("/internal/placement/release")
@@ -26,8 +27,8 @@ type Config struct {
 	// Memory and PoolResources measure this host.
 	Memory        func() (api.ResourcesMemory, error)
 	PoolResources func(ctx context.Context, name string) (*api.ResourcesStoragePool, error)
-	// CheckACLs is acls.Service.Check.
-	CheckACLs func(ctx context.Context, bridges map[string]bool) error
+	// CheckRunnable is that of instances.Containers.
+	CheckRunnable func(view *state.View, i *state.Instance) error
 }
 
 // A Service places instances. Its methods may be called from any goroutine.

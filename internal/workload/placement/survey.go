@@ -1,17 +1,13 @@
 package placement
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"time"
 
-	"incusd/internal/lock"
+	"incusd/internal/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
-	"incusd/internal/wait"
-	"incusd/internal/workload/acls"
 )
 
 // A survey collects what members say about themselves during one decision. A member that it has not asked counts as
@@ -25,21 +21,17 @@ type survey struct {
 	// exhausted says that no more members are asked.
 	exhausted bool
 
-	host HostDevices
-	// missing has a host device that a member lacks, or "", for each member that was asked.
-	missing map[string]string
-	// answers, unless nil, has the results of missingOn by member and host devices, and is shared among the surveys of a plan.
-	answers *lock.Map[*string]
+	// instances are those of the request. obstacles has the result of Service.Obstacle for each member that was asked.
+	instances []*state.Instance
+	obstacles map[string]string
 	// excluded has the caller's reasons.
 	excluded map[string]string
 }
 
 func (s *Service) newSurvey(req *Request, timeout time.Duration, capacities map[string]measurement) *survey {
-	host := hostDevices(req.Devices)
-	host.Bridges = acls.BridgesOf(s.cfg.Store.Local().View, req.Project, req.Devices)
 	return &survey{
 		service: s, timeout: timeout, capacities: capacities,
-		host: host, missing: map[string]string{}, excluded: map[string]string{},
+		instances: req.Instances, obstacles: map[string]string{}, excluded: map[string]string{},
 	}
 }
 
@@ -47,68 +39,44 @@ func (s *Service) newSurvey(req *Request, timeout time.Duration, capacities map[
 func (s *survey) complete(c *Candidate) {
 	measured, asked := s.capacities[c.ID]
 	c.Capacity, c.Unasked, c.Excluded = measured.Capacity, s.exhausted && !asked, s.excluded[c.ID]
+	c.Obstacle = s.obstacles[c.ID]
 	if measured.unreachable {
 		c.Lack = notResponding
 	}
-	c.Lack = cmp.Or(c.Lack, s.missing[c.ID])
 }
 
 // knows reports whether asking a member would add nothing.
 func (s *survey) knows(m *state.Member) bool {
 	_, measured := s.capacities[m.ID]
-	_, checked := s.missing[m.ID]
-	return s.exhausted || measured && (checked || s.host.isEmpty())
+	return s.exhausted || measured && !s.needsCheck(m)
 }
 
-// ask queries the winner of a decision. If it lacks a host device, ask looks for that on all members at once, because few
-// may have it.
+func (s *survey) needsCheck(m *state.Member) bool {
+	_, checked := s.obstacles[m.ID]
+	return len(s.instances) > 0 && !checked && !s.capacities[m.ID].unreachable && unavailable(m) == ""
+}
+
+// ask queries the winner of a decision. If it cannot run the instances, ask checks all other members at once, because few
+// may be able to.
 func (s *survey) ask(ctx context.Context, view *state.View, m *state.Member) {
 	if _, measured := s.capacities[m.ID]; !measured {
 		s.capacities[m.ID] = s.service.capacityOf(ctx, m, s.timeout)
 	}
-	if _, checked := s.missing[m.ID]; checked || s.host.isEmpty() {
-		return
-	}
-	s.missing[m.ID] = s.missingOn(ctx, m)
-	if s.missing[m.ID] == "" {
-		return
-	}
-	members := view.Members()
-	results := wait.All(members, func(other *state.Member) string {
-		if unavailable(other) != "" {
-			return ""
-		}
-		return s.missingOn(ctx, other)
-	})
-	for n, other := range members {
-		s.missing[other.ID] = cmp.Or(s.missing[other.ID], results[n])
+	s.check(ctx, m)
+	if s.obstacles[m.ID] != "" || s.capacities[m.ID].unreachable {
+		s.check(ctx, view.Members()...)
 	}
 }
 
-// missingOn returns a host device that a member lacks; "" if it has all, or cannot say.
-func (s *survey) missingOn(ctx context.Context, m *state.Member) string {
-	if s.answers == nil {
-		return s.askDevices(ctx, m)
-	}
-	question, _ := json.Marshal(s.host) // it is a request body
-	key := m.ID + string(question)
-	if known := s.answers.Get(key); known != nil {
-		return *known
-	}
-	missing := s.askDevices(ctx, m)
-	s.answers.Set(key, &missing)
-	return missing
-}
-
-func (s *survey) askDevices(ctx context.Context, m *state.Member) (missing string) {
-	if m.ID == s.service.cfg.Store.ID() {
-		return s.service.Missing(ctx, s.host)
-	}
+// check asks members whether they can run the instances. One that refuses the question, as release 0.5.0 does, has no obstacle.
+func (s *survey) check(ctx context.Context, members ...*state.Member) {
 	ctx, cancel := context.WithTimeout(ctx, max(s.timeout, time.Second))
 	defer cancel()
-	missing, err := DevicesEndpoint.Call(ctx, s.service.cfg.Peer, m, s.host)
-	if errors.As(err, new(*peer.ConnectionError)) {
-		return notResponding
+	cfg, local := s.service.cfg, func() (string, error) { return s.service.Obstacle(s.instances), nil }
+	for _, a := range ObstacleEndpoint.CallEach(ctx, cfg.Peer, collect.Filter(members, s.needsCheck), s.instances, cfg.Store.ID(), local) {
+		s.obstacles[a.Member.ID] = a.Value
+		if errors.As(a.Err, new(*peer.ConnectionError)) {
+			s.capacities[a.Member.ID] = measurement{unreachable: true}
+		}
 	}
-	return missing
 }

@@ -47,6 +47,8 @@ type Host struct {
 	containers map[string]*container
 	nics       map[string]network.NIC // by "container/device"
 	indexes    map[string]int         // of the host-side interfaces, by the same key
+	// missing is that of SetMissing.
+	missing []string
 	// memory is that of SetMemoryUsage.
 	memory int64
 	fault  func(action, name string) error
@@ -258,8 +260,26 @@ func (m *Host) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used,
 	return 4096, 0, nil
 }
 
-// Check and the following methods fake runtime.Runtime.
-func (m *Host) Check() error { return nil }
+// SetMissing names what the host lacks: network interfaces, and "memory" for that cgroup controller.
+func (m *Host) SetMissing(names ...string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.missing = names
+}
+
+func (m *Host) lacks(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Contains(m.missing, name)
+}
+
+// CheckSpec and the following methods fake runtime.Runtime. It refuses a memory limit if the controller is missing.
+func (m *Host) CheckSpec(_ context.Context, s runtime.Spec) error {
+	if s.Limits.Memory != 0 && m.lacks("memory") {
+		return errors.New("this host cannot limit memory")
+	}
+	return nil
+}
 
 // Start records a running container.
 func (m *Host) Start(_ context.Context, s runtime.Spec) error {

@@ -2,11 +2,20 @@ package instancestest
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
 	"incusd/internal/host/network"
 )
+
+// CheckNIC refuses a parent that is missing.
+func (m *Host) CheckNIC(n network.NIC) error {
+	if m.lacks(n.Parent) {
+		return fmt.Errorf("the parent %q is missing", n.Parent)
+	}
+	return nil
+}
 
 // Plug records a NIC.
 func (m *Host) Plug(_ context.Context, n network.NIC) (network.Plugged, error) {

@@ -41,9 +41,6 @@ func (Proxies) Run(context.Context) {}
 // Check finds every port free.
 func (Proxies) Check(string, map[string]proxy.Device, func(string) bool) error { return nil }
 
-// CheckClaims finds every port free.
-func (Proxies) CheckClaims(string, map[string]proxy.Device) error { return nil }
-
 // Apply does nothing.
 func (Proxies) Apply(context.Context, string, map[string]proxy.Device, func(string) bool, map[string]error) error {
 	return nil

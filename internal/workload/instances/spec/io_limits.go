@@ -16,7 +16,7 @@ import (
 var rateKeys = []string{"limits.max", "limits.read", "limits.write"}
 
 // ioLimits returns the I/O limits of all devices. They apply per host disk, so the lowest of several wins.
-func ioLimits(spec runtime.Spec, devices map[string]map[string]string, reject func(device string, err error) error) (string, error) {
+func ioLimits(host Host, spec runtime.Spec, devices map[string]map[string]string, reject func(device string, err error) error) (string, error) {
 	all := map[string]runtime.Rates{}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		r, err := ratesOf(devices[name])
@@ -25,7 +25,7 @@ func ioLimits(spec runtime.Spec, devices map[string]map[string]string, reject fu
 		}
 		var disks []string
 		if err == nil {
-			disks, err = disksOf(spec, name, devices[name])
+			disks, err = disksOf(host, spec, name, devices[name])
 		}
 		if err != nil {
 			if err := reject(name, err); err != nil {
@@ -45,7 +45,10 @@ func ioLimits(spec runtime.Spec, devices map[string]map[string]string, reject fu
 }
 
 // disksOf returns the host's disks behind a device. An optional device that is missing has none.
-func disksOf(spec runtime.Spec, name string, device map[string]string) ([]string, error) {
+func disksOf(host Host, spec runtime.Spec, name string, device map[string]string) ([]string, error) {
+	if host.RootDir == "" && device["pool"] != "" {
+		return []string{"0:0"}, nil // the disk is unknown, but any disk needs the cgroup controller
+	}
 	if device["path"] == "/" {
 		return runtime.DisksOf(spec.Root)
 	}

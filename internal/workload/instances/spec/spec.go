@@ -13,7 +13,7 @@ import (
 	"incusd/internal/workload/instances/idmap"
 )
 
-// Host has the paths on this member that a container needs.
+// Host has the paths on this member that a container needs. With the zero value, Build neither looks up nor mounts a volume.
 type Host struct {
 	// RootDir is the mount point of the instance's root volume.
 	RootDir string
@@ -69,7 +69,7 @@ func Build(view *state.View, i *state.Instance, host Host, reject RejectFunc) (s
 			continue
 		}
 		err := addDevice(view, &spec, i, name, device)
-		if err == nil && state.IsVolumeDevice(device) {
+		if err == nil && state.IsVolumeDevice(device) && host.MountVolume != nil {
 			err = addVolume(view, host, &spec, i, name, device)
 		}
 		if err == nil {
@@ -79,7 +79,7 @@ func Build(view *state.View, i *state.Instance, host Host, reject RejectFunc) (s
 			return spec, err
 		}
 	}
-	spec.Limits.Disks, err = ioLimits(spec, devices, reject)
+	spec.Limits.Disks, err = ioLimits(host, spec, devices, reject)
 	return spec, err
 }
 

@@ -2,14 +2,9 @@ package spec
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
-	"slices"
 
 	"incusd/api"
 	"incusd/internal/config/schema"
-	"incusd/internal/host/runtime"
-	"incusd/internal/state"
 )
 
 // CheckStartable refuses an expanded configuration with which a container must not start.
@@ -18,19 +13,6 @@ func CheckStartable(config map[string]string) error {
 		return api.Errorf(api.BadRequest, "Instance has startup protection enabled")
 	}
 	return cmp.Or(rejectUnsupported(config), checkImageRequirements(config), checkHardMemoryLimit(config))
-}
-
-// CheckDevices refuses the devices with which Build would fail on this host. It mounts nothing.
-func CheckDevices(view *state.View, i *state.Instance, devices map[string]map[string]string) error {
-	for _, name := range slices.Sorted(maps.Keys(devices)) {
-		if devices[name]["type"] == "disk" && isFalse(devices[name]["attached"]) {
-			continue
-		}
-		if err := addDevice(view, &runtime.Spec{}, i, name, devices[name]); err != nil {
-			return fmt.Errorf("device %q: %w", name, err)
-		}
-	}
-	return nil
 }
 
 // checkHardMemoryLimit refuses a stored limit that would kill LXC during the start, whose own error does not name the cause.
