@@ -267,6 +267,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/placement/reserve":              Member,
 	"POST /internal/placement/release":              Member,
 	"POST /internal/cluster/leases":                 Member,
+	"POST /internal/cluster/digest":                 Member,
 	"GET /internal/cluster/write-check":             Member,
 	"GET /internal/cluster/leases":                  Member,
 	"GET /internal/instances/files/{id}":            Member,

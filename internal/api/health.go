@@ -4,6 +4,7 @@ import (
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 )
 
 // reportGet reports how this member is: GET /internal/cluster/report. It needs no quorum.
@@ -19,6 +20,11 @@ func (s *Server) reportGet(c *call) (reply, error) {
 // writeCheckGet commits a change without effect through this member, for the doctor of another.
 func (s *Server) writeCheckGet(c *call, _ peer.None) (api.WriteCheck, error) {
 	return s.cfg.Doctor.CheckWrite(c.Context()), nil
+}
+
+// digestPost hashes this member's tables at a marked log index, for the doctor of another.
+func (s *Server) digestPost(c *call, index uint64) (state.Digest, error) {
+	return s.cfg.Doctor.Digest(c.Context(), index)
 }
 
 // doctorGet says what is wrong with the cluster: GET /internal/cluster/doctor. Any member answers, even if no other member

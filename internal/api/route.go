@@ -349,6 +349,7 @@ func routeTable() []Route {
 		serve(registerListener, anyMember, (*Server).listenerPost),
 		{"GET", doctor.PathReport, Member | UnixSocket, anyMember, (*Server).reportGet},
 		serve(doctor.WriteEndpoint, anyMember, (*Server).writeCheckGet),
+		serve(doctor.DigestEndpoint, anyMember, (*Server).digestPost),
 		{"GET", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageFiles},
 		{"POST", images.PathFiles + "{fingerprint}", Member, anyMember, (*Server).imageReplicate},
 		{"DELETE", "/internal/unknown-images/{fingerprint}", administrators, thisMember, ofNamedMember(confirmed((*Server).imageDiscard))},

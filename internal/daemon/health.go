@@ -40,6 +40,10 @@ func (d *Daemon) buildObservers() {
 	d.doctor = doctor.New(doctor.Config{
 		ID: d.current.ID, Report: own.Report, Contacts: d.current.Contacts, ProbeWrite: d.current.ProbeWrite,
 		RoundTrip: d.current.RoundTrip, Peer: d.peers.To, Now: d.cfg.Now,
+		Mark: func(ctx context.Context) (uint64, error) { return d.current.Store().Mark(ctx) },
+		Digest: func(ctx context.Context, index uint64) (state.Digest, error) {
+			return d.current.Store().Digest(ctx, index)
+		},
 		PlanEvacuation: func(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error) {
 			return d.evacuation.PlanOn(ctx, view, m, mode) // buildServices constructs it
 		},

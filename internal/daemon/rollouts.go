@@ -12,7 +12,7 @@ import (
 func (d *Daemon) buildRollouts() {
 	d.rollouts = rollout.New(rollout.Config{
 		Env: d.env, Dir: d.cfg.Paths.rollout(), Host: d.host.Hooks, Records: d.local, Evacuation: d.evacuation, Operations: d.operations,
-		Peer: d.peers.To, Diagnose: d.doctor.Diagnose, Backup: d.lifecycle.Backup, CheckPools: d.checkPools,
+		Peer: d.peers.To, Diagnose: d.doctor.DiagnoseWithoutDigests, Backup: d.lifecycle.Backup, CheckPools: d.checkPools,
 		CheckHost: d.monitor.Latest, FirstRounds: d.replication.FirstRounds, Stopping: d.stopping.Load,
 		HostStopping: func() bool { return d.cfg.HostStopping != nil && d.cfg.HostStopping() },
 		States: func(ctx context.Context) map[string]api.InstanceState {

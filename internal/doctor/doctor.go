@@ -27,6 +27,9 @@ type Config struct {
 	Contacts func(ctx context.Context) (raftstore.Contacts, error)
 	// ProbeWrite commits a change without effect through this member; see raftstore.Store.ProbeWrite.
 	ProbeWrite func(ctx context.Context) error
+	// Mark and Digest are those of raftstore.Store.
+	Mark   func(ctx context.Context) (uint64, error)
+	Digest func(ctx context.Context, index uint64) (state.Digest, error)
 	// RoundTrip returns the longest round trip between members, which the timeouts follow.
 	RoundTrip func() time.Duration
 	// Peer returns the transport to another member, for URLs of its address.
@@ -48,9 +51,19 @@ func (d *Doctor) Report(ctx context.Context, requester string) api.MemberReport 
 	return d.cfg.Report(ctx, requester)
 }
 
-// Diagnose returns the findings about the cluster of view. It asks all members for their reports, and then has each
-// of them commit a change. Members that do not answer delay it by reportTimeout, and a change that hangs by writeTimeout.
+// Diagnose returns the findings about the cluster of view. It asks all members for their reports, has each of them commit a
+// change, and compares their state. Members that do not answer delay it by reportTimeout, a change that hangs by writeTimeout,
+// and a large state by digestTimeout.
 func (d *Doctor) Diagnose(ctx context.Context, view *raftstore.View) api.Diagnosis {
+	return d.diagnose(ctx, view, true)
+}
+
+// DiagnoseWithoutDigests is Diagnose for callers that repeat it often. It omits the comparison, which reads the whole state.
+func (d *Doctor) DiagnoseWithoutDigests(ctx context.Context, view *raftstore.View) api.Diagnosis {
+	return d.diagnose(ctx, view, false)
+}
+
+func (d *Doctor) diagnose(ctx context.Context, view *raftstore.View, withDigests bool) api.Diagnosis {
 	if !view.Cluster().Enabled {
 		return d.diagnoseStandalone(ctx, view)
 	}
@@ -58,6 +71,12 @@ func (d *Doctor) Diagnose(ctx context.Context, view *raftstore.View) api.Diagnos
 	e.RoundTrip = d.cfg.RoundTrip()
 	if findings.MayCommit(e) { // otherwise each change would wait for a leader
 		d.checkWrites(ctx, view, e.Members)
+	}
+	if compared := findings.Comparable(e); withDigests && len(compared) > 0 {
+		digests := d.collectDigests(ctx, view, compared)
+		for i, m := range e.Members {
+			e.Members[i].Digest = digests[m.ID]
+		}
 	}
 	return diagnosisOf(e)
 }

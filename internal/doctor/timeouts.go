@@ -27,6 +27,11 @@ func writeTimeout() raftstore.Timeout {
 	return raftstore.Timeout{Least: 6 * time.Second, RoundTrips: 16}
 }
 
+// digestTimeout is how long the members may take to commit a mark, and to hash their tables.
+func digestTimeout() raftstore.Timeout {
+	return raftstore.Timeout{Least: 5 * time.Second, RoundTrips: 16}
+}
+
 // reachedTimeout extends reportTimeout for a member whose daemon has just completed a handshake. That member may be probing a
 // slow link of which this one knows nothing.
 const reachedTimeout = 5 * time.Second

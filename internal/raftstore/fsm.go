@@ -27,6 +27,7 @@ type fsm struct {
 	// restored is the command version of the snapshot that this process began with; 0 if there was none.
 	restored int
 	backlog  backlog
+	marked   markedViews
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced after each step
@@ -100,6 +101,9 @@ func (f *fsm) apply(l *raft.Log) any {
 		f.failed = true
 		f.store.fail(err)
 		return err
+	}
+	if view := f.state.View(); view.IsMarked() {
+		f.marked.add(view)
 	}
 	_ = f.store.cfg.reach(PointPublished)
 	if l.Index > f.silentUntil && len(events) > 0 && f.store.cfg.OnEvents != nil {

@@ -191,9 +191,14 @@ func (s *Store) proposeProbe() error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := writeProbeTimeout().Start(s.ctx, s.RoundTrip)
+	return s.commitProbe(s.ctx, cmd)
+}
+
+// commitProbe proposes a probe or a mark, and waits until it is applied here.
+func (s *Store) commitProbe(ctx context.Context, cmd state.Command) error {
+	ctx, cancel := writeProbeTimeout().Start(ctx, s.RoundTrip)
 	defer cancel()
-	_, err = s.Propose(ctx, cmd)
+	_, err := s.Propose(ctx, cmd)
 	switch {
 	case state.IsProbeResult(err): // Propose returns a rejection even if this member has not applied it
 		newest, _, _ := s.commits.get()

@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 )
 
@@ -53,6 +54,21 @@ func BenchmarkPersist(b *testing.B) {
 	b.ResetTimer()
 	for b.Loop() {
 		if err := v.Persist(io.Discard); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+// BenchmarkDigest measures the digest of a store with the most instances, each with 2 KiB of configuration.
+func BenchmarkDigest(b *testing.B) {
+	w := newTenant(b, nil)
+	for i := range MaxInstances {
+		w.withInstances(addInstance(fmt.Sprintf("c%d", i), map[string]string{"user.text": strings.Repeat("x", 2<<10)}))
+	}
+	v := w.s.View()
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := v.Digest(func() error { return nil }); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -65,6 +65,7 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 		results[i].Err = reword(results[i].Err)
 	}
 	next := &View{txn: s.db.Txn(false), index: index, term: term, servers: v.servers, counts: b.counts, logs: b.logs}
+	next.marked = slices.ContainsFunc(steps, step.isMark)
 	next.changes = v.changes.with(b.changed)
 	next.endpointChanges = v.endpointChanges.with(b.changedEndpoints)
 	s.publish(next, b.topics)

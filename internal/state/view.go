@@ -15,6 +15,7 @@ type View struct {
 	txn         *memdb.Txn
 	db          *memdb.MemDB // the live tables
 	index, term uint64
+	marked      bool
 	servers     []Server
 	counts      counts
 	logs        logs

@@ -16,7 +16,7 @@ const maxHostAge = 2 * time.Minute
 func Notes(e Evidence) []api.Finding {
 	_, notes := hostFindings(e)
 	_, reboots := pendingReboots(e)
-	return slices.Concat(notes, reboots, uncheckedWrites(e))
+	return slices.Concat(notes, reboots, uncheckedWrites(e), uncomparedStates(e))
 }
 
 // HostChecks names the checks of hosts.
