@@ -34,7 +34,7 @@ GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvc
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILE)"
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories liveness rollouts random chaos failures test-failover test-oci test-overload test-saturation test-sites bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories intent liveness rollouts random chaos failures test-failover test-oci test-overload test-saturation test-sites bench demo demo-stop docs clean
 
 # Prints the targets whose names match a regular expression, with their descriptions.
 describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
@@ -129,6 +129,9 @@ fuzz: ## fuzz each target for FUZZTIME (10s)
 
 histories: build ## check histories under faults that no run has had yet
 	INCUS_BIN_DIR="$(CURDIR)/bin" HISTORIES_SEED=$$(date +%s) HISTORIES_RUNS=20 $(GO) test ./test/histories -count=1 -v -timeout 30m
+
+intent: ## check that each wanted container runs or is reported, under random commands and faults; SEEDS=7,100-199 selects the runs
+	INTENT_SEEDS=$(or $(SEEDS),1-1000) GOGC=400 $(STATIC) $(GO) test ./internal/clustertest/intent -run EachWanted -count=1 -timeout 24h
 
 liveness: ## check that a cluster recovers by itself from overlapping faults; SEEDS=7,100-199 selects the runs
 	LIVENESS_SEEDS=$(or $(SEEDS),1-1000) $(STATIC) $(GO) test ./internal/clustertest/faults -run OverlappingFaults -count=1 -timeout 24h

@@ -65,6 +65,8 @@ type MemberReport struct {
 	// WithheldAddresses has the listen addresses of forwards that this member does not announce, because it reaches another member
 	// there in the mesh.
 	WithheldAddresses []string `json:"withheld_addresses,omitempty" yaml:"withheld_addresses,omitempty"`
+	// Outages has the member's instances that should run, and do not. Releases before 0.6.0 omit it.
+	Outages []InstanceOutage `json:"outages,omitempty" yaml:"outages,omitempty"`
 }
 
 // TunnelReach is the result of a probe through an overlay's tunnel to another member.
@@ -235,6 +237,9 @@ type Finding struct {
 	// Cause is one sentence. NextStep is the recommended command or action.
 	Cause    string `json:"cause" yaml:"cause"`
 	NextStep string `json:"next_step" yaml:"next_step"`
+	// Project and Instance name the instance of the code instance_down.
+	Project  string `json:"project,omitempty" yaml:"project,omitempty"`
+	Instance string `json:"instance,omitempty" yaml:"instance,omitempty"`
 }
 
 // A DiagnosedMember is a member with its report, or with the reason why there is none.

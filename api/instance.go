@@ -159,6 +159,8 @@ type InstanceState struct {
 	Restarts *InstanceRestarts `json:"restarts,omitempty" yaml:"restarts,omitempty"`
 	// LastExit is set for an application container that has exited before. Incus does not have it.
 	LastExit *InstanceExit `json:"last_exit,omitempty" yaml:"last_exit,omitempty"`
+	// Outage says why the container does not run, or is fenced, although nobody has stopped it. Incus does not have it.
+	Outage string `json:"outage,omitempty" yaml:"outage,omitempty"`
 }
 
 // InstanceStateDisk is in bytes. Usage is -1 where the storage driver cannot tell; Total is 0 without a limit.

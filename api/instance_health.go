@@ -46,3 +46,10 @@ type InstanceRestarts struct {
 
 // AwaitsRestart reports whether an automatic restart of the instance is pending.
 func (s InstanceState) AwaitsRestart() bool { return s.Restarts != nil && !s.Restarts.NextAt.IsZero() }
+
+// An InstanceOutage is an instance with its InstanceState.Outage.
+type InstanceOutage struct {
+	Project string `json:"project" yaml:"project"`
+	Name    string `json:"name" yaml:"name"`
+	Cause   string `json:"cause" yaml:"cause"`
+}

@@ -59,7 +59,10 @@ func (s *Server) measureInstances(c *call, scrape metrics.Scrape) (all []metrics
 		if err != nil {
 			s.cfg.Log.Debug("cannot collect instance metrics", "instance", i.Name, "project", i.Project, "err", err) // it may just have ended
 		}
-		all = append(all, metrics.Instance{Name: i.Name, Project: i.Project, Values: values, Health: s.cfg.Instances.Status.Health(i.ID)})
+		status := s.cfg.Instances.Status
+		all = append(all, metrics.Instance{
+			Name: i.Name, Project: i.Project, Values: values, Health: status.Health(i.ID), IsDown: status.Outage(view.View, i) != "",
+		})
 	}
 	return all
 }

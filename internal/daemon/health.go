@@ -32,6 +32,7 @@ func (d *Daemon) buildObservers() {
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,
 		Certificates: func() []api.MemberCertificate { return d.keys.Certificates() }, // openLocal loads the keys
 		Addresses:    d.addressCheck(), PendingReboot: d.pendingReboot, Mesh: d.meshStatus, Now: d.cfg.Now,
+		Outages:  func() []api.InstanceOutage { return d.instances.Status.Outages() },
 		Withheld: func() []netip.Addr { return d.forwarder.Withheld() },
 	}
 	if d.cfg.Host == nil { // with a monitor, the Reporter also sends probes through the kernel's interfaces

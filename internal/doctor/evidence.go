@@ -38,7 +38,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		unknown[w.Member] = append(unknown[w.Member], w.Message)
 	}
 	unhealthy, undelivered := map[string][]findings.InstanceWarning{}, map[string][]string{}
-	for _, kind := range []string{state.WarnUnhealthy, state.WarnRestarts, state.WarnCrashed, state.WarnUpdate} {
+	for _, kind := range []string{state.WarnUnhealthy, state.WarnRestarts, state.WarnUpdate} {
 		for _, w := range view.OpenWarnings(kind) {
 			if i, ok := view.Instance(w.Entity); ok {
 				unhealthy[w.Member] = append(unhealthy[w.Member], findings.InstanceWarning{Project: i.Project, Name: i.Name, Message: w.Message})
@@ -74,6 +74,9 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		for _, i := range view.InstancesOn(m.ID) {
 			config, _ := view.Expand(i)
 			privileged, _ := api.ParseBool(config["security.privileged"])
+			if cause := i.Outage(); cause != "" {
+				row.Outages = append(row.Outages, api.InstanceOutage{Project: i.Project, Name: i.Name, Cause: cause})
+			}
 			row.HasInstances = true
 			row.HasPrivileged = row.HasPrivileged || privileged
 			if group := (findings.PlacementGroup{Project: i.Project, Name: config[state.PlacementGroupKey]}); group.Name != "" && i.Running {

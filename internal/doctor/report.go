@@ -40,7 +40,9 @@ type Reporter struct {
 	Mesh func() *api.MeshMember
 	// Withheld, if set, returns the field WithheldAddresses.
 	Withheld func() []netip.Addr
-	Now      func() time.Time
+	// Outages, if set, returns the field Outages.
+	Outages func() []api.InstanceOutage
+	Now     func() time.Time
 }
 
 // Report reports about this member. It works without a quorum, and before the store is open. It tries to reach the
@@ -52,6 +54,9 @@ func (r *Reporter) Report(ctx context.Context, requester string) api.MemberRepor
 		if report.ID != "" {
 			report.AddressProblem = r.Addresses.Problem(ctx, report.Address)
 			report.ListensOnAll = r.Addresses.ListensOnAll(report.Address)
+		}
+		if r.Outages != nil {
+			report.Outages = r.Outages()
 		}
 		view := store.Local()
 		var probes sync.WaitGroup

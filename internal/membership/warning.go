@@ -145,8 +145,9 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 				Message: fmt.Sprintf("%s: %s; the deletion is retried, unless its record is dropped: incus delete --forget %s", i.Name, i.Failure, i.Name)})
 			continue
 		}
-		seen = append(seen, state.Problem{Type: state.WarnInstance, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningLow,
-			Message: fmt.Sprintf("%s: %s", i.Name, i.Failure)})
+		if problem, ok := i.FailureProblem(); ok {
+			seen = append(seen, problem)
+		}
 	}
 	seen = append(seen, view.RolloutProblems()...)
 	seen = append(seen, view.ReplicaProblems(now)...)

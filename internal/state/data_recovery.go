@@ -69,6 +69,7 @@ func applyInstanceRecover(tx *transaction, b *InstanceRecover) (any, error) {
 	if err := tx.checkInstance(old, i); err != nil {
 		return nil, err
 	}
+	i.Running = tx.has(FeatureIntent) && tx.startsWithItsHost(i)
 	instanceTable.put(tx, i)
 	tx.settleLoss(i.ID)
 	if exists {

@@ -53,7 +53,7 @@ type Instance struct {
 	StartedWith map[string]string `json:"started_with,omitempty"`
 	// Held suspends boot.autostart=true until the next change of the power state, because another copy may be running.
 	Held bool `json:"held,omitempty"`
-	// Failure is why autostart or, in the phase InstanceDeleting, the deletion has failed; empty otherwise.
+	// Failure is the cause of an Outage or, in the phase InstanceDeleting, why the deletion has failed; empty otherwise.
 	Failure      string                       `json:"failure,omitempty"`
 	Description  string                       `json:"description,omitempty"`
 	Architecture string                       `json:"architecture"`

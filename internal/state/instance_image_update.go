@@ -117,11 +117,6 @@ const (
 	WarnCrashed = "Instance exited with an error"
 )
 
-// hasCrashed reports whether an application container is stopped because its program has failed.
-func (i *Instance) hasCrashed() bool {
-	return i.Config[CrashedKey] != "" && !i.Running && i.LastExit() != nil
-}
-
 // hasApplicationProblem selects the instances of ApplicationProblems.
 func (i *Instance) hasApplicationProblem() bool {
 	return i.Phase == InstanceCreated && (i.hasCrashed() || i.Config[UpdateFailureKey] != "")
@@ -139,8 +134,11 @@ func (v *View) ApplicationProblems() (problems []Problem) {
 			add(WarnUpdate, fmt.Sprintf("The update of %s was rolled back: %s", i.Name, failure))
 		}
 		if i.hasCrashed() {
-			add(WarnCrashed, fmt.Sprintf("%s has exited with code %d, and stays stopped; see incus console %[1]s --show-log%[3]s",
-				i.Name, i.LastExit().Code, api.ProjectFlag(i.Project)))
+			how := "has crashed (" + i.Outage() + ")"
+			if exit := i.LastExit(); exit != nil {
+				how = fmt.Sprint("has exited with code ", exit.Code)
+			}
+			add(WarnCrashed, fmt.Sprintf("%s %s, and stays stopped; see incus console %[1]s --show-log%[3]s", i.Name, how, api.ProjectFlag(i.Project)))
 		}
 	}
 	return problems

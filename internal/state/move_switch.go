@@ -98,7 +98,7 @@ func (tx *transaction) relocateInstance(m *Move) error {
 	}
 	root, next := m.Volumes[0], tx.withOwner(m.Change.Apply(old), m.Target)
 	next.RootID = keyIf(root.To.Root != old.ID, root.To.Root)
-	next.Failure = ""
+	next.Failure = keyIf(!old.Running && tx.has(FeatureIntent), old.Failure)
 	next.Pending = PendingOperation{Kind: OperationMove, Final: true}
 	if next.nameKey() != old.nameKey() {
 		if old.Running { // a rollback could not be sure of the old name

@@ -48,4 +48,6 @@ func (r *Replication) Phase() TakeoverPhase {
 }
 
 // IsArmed reports whether the owner obeys its lease in a phase.
-func (p TakeoverPhase) IsArmed() bool { return p == PhaseArmed || p == PhaseAwaiting || p == PhaseClaimed }
+func (p TakeoverPhase) IsArmed() bool {
+	return p == PhaseArmed || p == PhaseAwaiting || p == PhaseClaimed
+}

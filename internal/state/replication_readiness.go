@@ -163,10 +163,10 @@ func (v *View) CheckNoHandoverDue(i *Instance) error {
 		WithHint("see incus replica list; to %s: incus stop %s --project %s", effect, i.Name, i.Project)
 }
 
-// shouldRun reports whether a replicated instance is meant to run. One whose autostart has given up is not, unless the
-// cause may be an unavailable pool, which another member would not have.
+// shouldRun reports whether a replicated instance is meant to run. Before FeatureIntent, one whose autostart has given up is not, unless
+// the cause may be an unavailable pool, which another member would not have.
 func (v *View) shouldRun(r *Replication, i *Instance) bool {
-	if !i.Running || i.Failure == "" {
+	if !i.HasFailedToStart() || v.Has(FeatureIntent) {
 		return i.Running
 	}
 	pool, _ := v.UnavailablePool(r, r.Owner)

@@ -106,7 +106,7 @@ type RolloutTurn struct {
 
 // An Expectation is the state in which the gate requires a container to be again.
 type Expectation struct {
-	// Settings is View.SettingsHash at the start. The expectation ends when that changes.
+	// Settings is View.SettingsHash at the start. Healthy and Protected no longer apply when that changes.
 	Settings  string `json:"settings"`
 	Healthy   bool   `json:"healthy,omitempty"`
 	Protected bool   `json:"protected,omitempty"`

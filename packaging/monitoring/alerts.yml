@@ -140,6 +140,14 @@ groups:
           summary: "{{ $labels.name }} in project {{ $labels.project }} would not fail over automatically"
           description: "For the reason, run: incus replica list --all-projects"
 
+      - alert: IncusInstanceDown
+        expr: max by (job, project, name) (incus_instance_down) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.name }} in project {{ $labels.project }} should run, and does not"
+          description: "For the cause, run: incus info {{ $labels.name }} --project {{ $labels.project }}"
+
       - alert: IncusInstanceUnhealthy
         expr: max by (job, project, name) (incus_instance_unhealthy) == 1
         for: 5m

@@ -44,6 +44,7 @@ var causes = map[string]cause{
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
 	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
+	"IncusInstanceDown":             {members: 1, labels: `name="web"`, begin: killInit},
 	"IncusInstanceUnhealthy":        {members: 1, labels: `name="web"`, begin: failCheck},
 	"IncusInstanceRestartsOften":    {members: 1, labels: `name="web"`, begin: crashRepeatedly},
 	"IncusBackupFailing":            {members: 1, labels: `subject="db"`, begin: loseRepository},
@@ -216,6 +217,12 @@ func launchTiny(t *testing.T, s *servers.Server, keys ...string) {
 func failCheck(t *testing.T, all cluster) func() {
 	launchTiny(t, all[0], "healthcheck.tcp=80", "healthcheck.interval=1s", "healthcheck.retries=1")
 	return func() { all[0].Incus("config", "set", "web", "healthcheck.enabled=false") }
+}
+
+func killInit(t *testing.T, all cluster) func() {
+	launchTiny(t, all[0])
+	servers.Must(t, "", nil, "sh", "-c", "kill -KILL "+regexp.MustCompile(`PID: (\d+)`).FindStringSubmatch(all[0].Incus("info", "web"))[1])
+	return func() { all[0].Incus("start", "web") }
 }
 
 func crashRepeatedly(t *testing.T, all cluster) func() {

@@ -103,12 +103,15 @@ func containerObstacle(view *state.View, r *state.Rollout, sv, previous survey, 
 			continue
 		}
 		expected := r.Expected[id]
+		if (expected.Healthy || expected.Protected) && view.SettingsHash(i) != expected.Settings { // a user may have changed its check
+			expected = state.Expectation{}
+		}
 		o := runObstacle(i, expected, sv, previous)
 		if !o.exists() && expected.Protected {
 			o = protectionObstacle(view, r, i, sv, now)
 		}
 		switch {
-		case !o.exists() || view.SettingsHash(i) != expected.Settings:
+		case !o.exists():
 		case !i.Running:
 			exited = append(exited, i)
 		default:
@@ -226,14 +229,15 @@ var linkFindings = []findings.Code{
 }
 
 // findingObstacles returns the doctor's errors, and its findings about members that are behind. It omits the ignored codes,
-// findings about the skipped members, and an overlay in clear text, which does not affect a member's absence.
+// findings about the skipped members, and those that the rollout cannot have caused or that containerObstacle judges.
 func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosis) (all []obstacle) {
 	isSkipped := func(name string) bool {
 		m, ok := view.MemberByName(name)
 		return ok && slices.Contains(r.Skipped, m.ID)
 	}
 	for _, f := range diagnosis.Findings {
-		blocks := f.Severity == api.SeverityError && f.Code != string(findings.OverlayUnencrypted) || f.Code == string(findings.Lag)
+		isExempt := f.Code == string(findings.OverlayUnencrypted) || f.Code == string(findings.InstanceDown)
+		blocks := f.Severity == api.SeverityError && !isExempt || f.Code == string(findings.Lag)
 		skipped := len(collect.Filter(f.Members, isSkipped))
 		isExplained := skipped > 0 && (skipped == len(f.Members) || slices.Contains(linkFindings, findings.Code(f.Code)))
 		if blocks && !slices.Contains(r.Ignore, f.Code) && !isExplained {

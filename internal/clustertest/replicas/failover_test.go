@@ -477,16 +477,6 @@ func TestDisarmedInstanceIsNotTakenOver(t *testing.T) {
 			c.isolateOwner()
 			c.requireUndisturbed()
 		},
-		"host shutdown": func(c *failoverCluster) {
-			fixture.Must(c.t, c.owner.Do(c.Context(), "PUT", "/internal/shutdown", nil, nil))
-			c.owner.Stop()
-			c.owner.Guard.Kill()
-			c.requireNoTakeover()
-			c.awaitState(c.third, api.FailoverUnprotected, "not armed")
-			c.owner.MustStart()
-			c.awaitArmed(true)
-			c.requireUndisturbed()
-		},
 		"holder is shutting down": func(c *failoverCluster) {
 			slow := fixture.EmptyInstance("slow")
 			slow.Config = api.ConfigMap{"boot.host_shutdown_timeout": "60"}

@@ -62,6 +62,7 @@ const (
 	BackupUnscheduled Code = "backup_unscheduled"
 	BackupIncomplete  Code = "backup_incomplete"
 
+	InstanceDown         Code = "instance_down"
 	InstanceUnhealthy    Code = "instance_unhealthy"
 	NotificationsDropped Code = "notifications_dropped"
 
@@ -120,6 +121,7 @@ func Codes() []Code {
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
 		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
+		InstanceDown,
 		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed, ACLNamesMembers, HostNamesServed,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
 	}

@@ -871,6 +871,14 @@ var cases = []struct {
 		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
 	},
 	{
+		"containers that should run", 3,
+		func(e *Evidence) {
+			e.Members[0].Outages = []api.InstanceOutage{{Project: "shop", Name: "web", Cause: "it has crashed"}}
+			e.Members[1].Report.Outages = []api.InstanceOutage{{Project: "shop", Name: "db", Cause: "it is fenced"}}
+		},
+		[]string{"error instance_down m1", "error instance_down m2"}, []string{"web (project shop) is down: it has crashed", "it is fenced"},
+	},
+	{
 		"an unhealthy instance and a dead webhook", 3,
 		func(e *Evidence) {
 			e.Members[0].Unhealthy = []InstanceWarning{{Project: "shop", Name: "web", Message: "web is unhealthy"}}

@@ -118,7 +118,9 @@ type Member struct {
 	UnknownData []string
 	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
 	Replicas, Diverged []string
-	// Unhealthy has the warnings about its unhealthy, restarted, crashed and rolled-back instances, and Undelivered those about
+	// Outages has those of its instances that the cluster state shows. Its report has the others too.
+	Outages []api.InstanceOutage
+	// Unhealthy has the warnings about its unhealthy, restarted and rolled-back instances, and Undelivered those about
 	// its webhooks.
 	Unhealthy   []InstanceWarning
 	Undelivered []string

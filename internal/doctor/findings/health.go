@@ -9,12 +9,30 @@ import (
 // An InstanceWarning is an open warning about an instance.
 type InstanceWarning struct{ Project, Name, Message string }
 
-// health reports the open warnings about unhealthy and restarted instances, and about webhooks.
+func inspectStep(project, name string) string {
+	return fmt.Sprintf("See incus info %[1]s%[2]s, and incus console %[1]s --show-log%[2]s", name, api.ProjectFlag(project))
+}
+
+// outages reports the instances of a member that should run, and do not.
+func (d *diagnosis) outages(m Member) {
+	all := m.Outages
+	if m.Report != nil && len(m.Report.Outages) > 0 {
+		all = m.Report.Outages
+	}
+	for _, o := range all {
+		d.add(api.SeverityError, InstanceDown, []string{m.Name}, fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause),
+			inspectStep(o.Project, o.Name)+"; then run incus start, or incus stop if it may stay down")
+		added := &d.findings[len(d.findings)-1]
+		added.Project, added.Instance = o.Project, o.Name
+	}
+}
+
+// health reports the instances that are down, and the open warnings about unhealthy and restarted instances, and about webhooks.
 func (d *diagnosis) health() {
 	for _, m := range d.Members {
+		d.outages(m)
 		for _, w := range m.Unhealthy {
-			d.add(api.SeverityWarning, InstanceUnhealthy, []string{m.Name}, w.Message+" (project "+w.Project+")",
-				fmt.Sprintf("See incus info %[1]s%[2]s, and incus console %[1]s --show-log%[2]s", w.Name, api.ProjectFlag(w.Project)))
+			d.add(api.SeverityWarning, InstanceUnhealthy, []string{m.Name}, w.Message+" (project "+w.Project+")", inspectStep(w.Project, w.Name))
 		}
 		for _, message := range m.Undelivered {
 			d.add(api.SeverityWarning, NotificationsDropped, []string{m.Name}, message,

@@ -2,10 +2,13 @@ package metrics
 
 import "incusd/internal/server/webhook"
 
-// addHealth adds the instances of this member that have a health check or recent restarts, whether or not they run.
+// addHealth adds the instances of this member that are down, or have a health check or recent restarts.
 func (s *samples) addHealth(all []Instance) {
 	for _, i := range all {
-		report := i.Health
+		report, labels := i.Health, []string{"project", i.Project, "name", i.Name}
+		if i.IsDown {
+			s.gauge("incus_instance_down", "1 while an instance should run, and does not or is fenced.", 1, labels...)
+		}
 		if report.Health == nil && report.Restarts == nil && report.Problem == "" {
 			continue
 		}
@@ -13,7 +16,6 @@ func (s *samples) addHealth(all []Instance) {
 		if report.Restarts != nil {
 			restarts = report.Restarts.Count
 		}
-		labels := []string{"project", i.Project, "name", i.Name}
 		s.gauge("incus_instance_unhealthy", "1 from when an instance becomes unhealthy until a probe passes.",
 			one(report.Problem != ""), labels...)
 		s.gauge("incus_instance_restarts", "Automatic restarts since an instance last worked for five minutes.", float64(restarts), labels...)

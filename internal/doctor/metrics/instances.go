@@ -13,6 +13,8 @@ type Instance struct {
 	Name, Project string
 	Values        []runtime.Metric
 	Health        health.Report
+	// IsDown says that the instance has an outage.
+	IsDown bool
 }
 
 // addInstances adds containers under the names of Incus. Clients take every series with the label "name" for one of these.

@@ -31,6 +31,7 @@ const (
 // was interrupted. Its first read also releases the runners' steps that need the store.
 func (s *Service) runAutostart(ctx context.Context) {
 	s.awaitFirstRead(ctx)
+	s.catchUp(ctx)
 	s.runners.synced.Store(true)
 	s.TriggerReconcile()
 	delays := bootDelays{}
@@ -158,7 +159,7 @@ func (e bootEntry) isOrdered() bool { return e.priority != 0 || e.delay != 0 }
 // bootOrder returns the instances of a member that should run: those without priority and delay, and the others in order.
 func bootOrder(view *state.View, member string) (parallel, ordered []bootEntry) {
 	for _, i := range view.InstancesOn(member) {
-		if d := desiredState(view, i, member); !d.running && !d.alwaysStart {
+		if !i.Running {
 			continue
 		}
 		if entry := bootEntryOf(view, i); entry.isOrdered() {
@@ -264,27 +265,15 @@ func usesPending(view *state.View, i *state.Instance) bool {
 	return false
 }
 
-// autostart makes one attempt. After the last one it records the failure, which raises a warning; the instance then waits
-// for a request, a restart of the daemon or the end of an evacuation, unless it is restarted automatically.
+// autostart makes one attempt, and reports whether another is due.
 func (r *runner) autostart(ctx context.Context) (started, retry bool) {
 	next, err := r.converge(ctx, func() {})
 	if err != nil || next.step != stepStart {
 		return false, false // the reconciliation that follows makes the start due again
 	}
-	i := next.row
-	if err = r.start(ctx, next.view, i, "started", nil); err == nil || ctx.Err() != nil {
+	if err = r.start(ctx, next.view, next.row, "started", nil); err == nil || ctx.Err() != nil || r.run != nil {
 		return err == nil, false
 	}
-	r.cfg.Log.Warn("autostart failed", "instance", i.Name, "project", i.Project, "attempt", r.startFailures+1, "err", err)
-	r.startFailures++
-	if r.startFailures < maxStartFailures {
-		return false, true
-	}
-	if next.desired.keepsTrying() {
-		r.scheduleRestart(i, startFailureCause(err))
-	}
-	if err := r.recordPower(ctx, i, powerChange{running: i.Running, failure: err.Error()}); err != nil {
-		r.cfg.Log.Warn("cannot record an autostart failure", "instance", i.Name, "project", i.Project, "err", err)
-	}
-	return false, false
+	r.recordFailedStart(ctx, next.view, next.row, err, powerChange{})
+	return false, r.intent.state == intentDue
 }

@@ -47,6 +47,8 @@ type Runtime interface {
 	Unfreeze(ctx context.Context, name string) error
 	Hold(ctx context.Context, name string) error
 	Release(name string) error
+	HasBooted() (hasBooted, isKnown bool)
+	SetBooted(hasBooted bool) error
 	RunAgain(name string, wanted bool) error
 	MarkAwaited(name string) error
 	AwaitedSince(name string) time.Time
@@ -128,7 +130,6 @@ type Proxies interface {
 // Departures knows the moves that the local view may lack; *moves.Departures implements it.
 type Departures interface {
 	MayHaveLeft(instance string) bool
-	WasInterrupted(instance string) bool
 }
 
 // Config has the dependencies of Containers and of their Service. All but GuestDir and Publish are required.

@@ -99,7 +99,7 @@ func (s *Service) createWith(
 // failed cleanup leaves.
 func (r *runner) create(ctx context.Context, record state.InstanceCreate, settle state.InstanceSettle, by *api.EventRequestor, populate populateFunc) error {
 	i := &record.Instance
-	r.cleanup, r.powerDecided = cleanup{unplugged: true, thawed: true}, true // nothing is left to find out
+	r.cleanup = cleanup{unplugged: true, thawed: true} // nothing is left to find out
 	if err := r.cfg.Propose(ctx, state.KindInstanceCreate, record, by); err != nil {
 		return fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol
 	}

@@ -52,7 +52,7 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 		}
 	}
 	if r.run != nil && !r.run.autostarted.IsZero() {
-		r.run.stopRequested = true
+		r.report(eventStopRequested)
 		err = r.set.kill(ctx, r.id, stopOrder{cause: causeRemoval, by: by}, "")
 	} else {
 		err = r.checkStopped(r.id, errRunning(i))
@@ -63,7 +63,6 @@ func (r *runner) handleDelete(ctx context.Context, by *api.EventRequestor) error
 	if err != nil {
 		return err
 	}
-	r.powerDecided = true
 	return r.delete(ctx, view, i, by)
 }
 

@@ -50,26 +50,25 @@ func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *sta
 	switch err := r.set.halt(evacuated, r.op, i, config, order); {
 	case err == nil:
 		r.endRun()
-		r.stoppedByDaemon = true
 	case errors.Is(err, api.NotShutDown):
 		r.cfg.Log.Warn("a container of this evacuated member has not shut down, and keeps running",
 			"instance", i.Name, "project", i.Project)
-		r.run.outlastedEvacuation = true
+		r.report(eventOutlasted)
 	case evacuated.Err() == nil:
 		return err
 	}
 	return nil
 }
 
-// observeEvacuation reports whether the evacuation has given a container up. That lasts until the member is restored or may kill,
-// because many programs take a second signal as a request to exit at once.
-func (r *runner) observeEvacuation(view *state.View, i *state.Instance) (outlasted bool) {
-	if r.run == nil || !r.run.outlastedEvacuation || i == nil {
-		return false
+// followEvacuation leaves a container that has outlasted the evacuation alone until the member is restored or may kill, because many
+// programs take a second signal as a request to exit at once.
+func (r *runner) followEvacuation(view *state.View, i *state.Instance) {
+	if r.intent.state != intentOutlasted || i == nil {
+		return
 	}
-	order, config := evacuationOrder(view, i)
-	r.run.outlastedEvacuation = isEvacuated(view, i) && order.rule(config).killedBy == ""
-	return r.run.outlastedEvacuation
+	if order, config := evacuationOrder(view, i); !isEvacuated(view, i) || order.rule(config).killedBy != "" {
+		r.report(eventKeepsRunning)
+	}
 }
 
 // forceEvacuation cuts the shutdown of a container short if the evacuation of its member has been repeated with force-stop.

@@ -37,6 +37,8 @@ type host struct {
 	journal *journal
 	merged  mergedViewCache
 	health  *health.Monitor
+	// outages has, by instance ID, what keeps a wanted container from starting.
+	outages lock.Map[string]
 	// mounted has, by instance ID, the custom volumes that this daemon has given to running containers. The rows are not
 	// enough: they lag behind an update, and run ahead of a profile change.
 	mounted  lock.Map[[]string]

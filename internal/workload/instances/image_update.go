@@ -248,7 +248,6 @@ func (u *imageUpdate) undo() error {
 	if !u.halted {
 		return nil
 	}
-	u.stoppedByDaemon = true
 	ctx, cancel := context.WithTimeout(u.ctx, operationTimeout)
 	defer cancel()
 	view, i, err := u.loadLinearizably(ctx)

@@ -188,7 +188,6 @@ func (r *runner) settleUpdate() (failure string, err error) {
 		}
 		r.endRun()
 		r.health.Forget(r.id)
-		r.stoppedByDaemon = true
 	}
 	ctx, cancel = context.WithTimeout(r.ctx, operationTimeout) // the shutdown may have taken long
 	defer cancel()
@@ -236,11 +235,8 @@ func (r *runner) haltForUpdate(ctx context.Context, view *state.View, i *state.I
 
 // resumeFormer starts the former version, unless the instance is meant to be stopped.
 func (r *runner) resumeFormer(view *state.View, i *state.Instance) error {
-	switch d := desiredState(view, i, r.cfg.Store.ID()); {
-	case !d.running, d.evacuated, r.op.forced.Err() != nil: // a forced stop records the result next
+	if !i.Running || isEvacuated(view, i) || r.op.forced.Err() != nil { // a forced stop records the result next
 		return nil
-	case d.keepsTrying():
-		return r.startOrDelay(r.ctx, view, i)
 	}
 	return r.startAgain(r.ctx, view, i, nil)
 }

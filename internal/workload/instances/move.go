@@ -98,7 +98,7 @@ func checkMoveChanges(view *state.View, i, next *state.Instance, req MoveRequest
 		return api.Errorf(api.BadRequest, "Requested storage pool is the same as current pool")
 	case stays && next.Name == i.Name:
 		return api.Errorf(api.BadRequest, "The move changes neither the member, the pool, the project nor the name of the instance")
-	case !shouldRun(i):
+	case !i.Running, i.HasFailedToStart():
 	case next.Project != i.Project:
 		return api.Errorf(api.BadRequest, "Instance must be stopped to be moved across projects").WithHint("%s", stop)
 	case next.Name != i.Name:
@@ -107,8 +107,10 @@ func checkMoveChanges(view *state.View, i, next *state.Instance, req MoveRequest
 	return nil
 }
 
-// shouldRun reports whether an instance is to run, and its autostart has not given up.
-func shouldRun(i *state.Instance) bool { return i.Running && i.Failure == "" }
+// renames reports whether a move changes the name or the project, for which the instance must not be meant to run.
+func (req MoveRequest) renames(i *state.Instance) bool {
+	return cmp.Or(req.Project, i.Project) != i.Project || cmp.Or(req.Name, i.Name) != i.Name
+}
 
 // draftMove returns the command that begins a move, without its ID. The root disk stays in its pool unless the request names
 // another one, whatever the new profiles say.
@@ -171,7 +173,7 @@ func (s *Service) PrepareMove(view *state.View, i *state.Instance, req MoveReque
 	if err := api.CheckKillAfter(req.KillAfter); err != nil {
 		return nil, err
 	}
-	if shouldRun(i) || !i.Running { // otherwise the Task clears the desired state first
+	if !i.HasFailedToStart() || !req.renames(i) { // otherwise the Task parks it first
 		if err := CheckMove(view, i, req); err != nil {
 			return nil, err
 		}
@@ -203,8 +205,12 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 	defer cancel(nil)
 	defer context.AfterFunc(r.op.forced, func() { cancel(api.Errorf(api.Conflict, "The instance was stopped during its move")) })()
 	view, i, err := r.loadLinearizably(ctx)
-	if err == nil && i.Running && !shouldRun(i) {
-		if err = r.cancelFailedStart(ctx, i, by); err == nil {
+	switch {
+	case err != nil, !i.HasFailedToStart():
+	case !req.renames(i):
+		err = r.checkNoTakeoverDue(ctx, i)
+	default:
+		if err = r.park(ctx, i, by); err == nil {
 			view, i, err = r.loadLinearizably(ctx)
 		}
 	}
@@ -285,7 +291,7 @@ func (d *departure) stop(ctx context.Context) error {
 		config, _ := d.view.Expand(d.row)
 		d.excludeRounds() // a frozen container could not shut down
 		d.endRun()
-		d.halted, d.stoppedByDaemon = true, true
+		d.halted = true
 		if d.req.OnStop != nil {
 			d.req.OnStop()
 		}

@@ -102,7 +102,8 @@ func (r *runner) arrive(m *state.Move, generation uint64) error {
 	if err := r.cfg.Failpoint.At(moves.PointPrepared); err != nil {
 		return err
 	}
-	r.powerDecided, r.offline = true, false
+	r.offline = false
+	r.report(eventUnblocked)
 	body := state.MoveSwitch{ID: m.ID, Generation: generation, Config: config}
 	if err := r.cfg.Propose(ctx, state.KindMoveSwitch, body, nil); err != nil {
 		return err
@@ -129,7 +130,8 @@ func (r *runner) resumeArrival(ctx context.Context, i *state.Instance) error {
 }
 
 // startArrived starts the container if its move is in the phase MoveStarting, and records the outcome of the move. A failed
-// start returns the instance to the source unless the container may have run here, because its writes would be lost.
+// start returns the instance to the source unless the container may have run here, because its writes would be lost. One that
+// had failed to start on the source stays too, and is tried again here.
 func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
 	view, i, err := r.ownedRow()
 	if err != nil {
@@ -151,7 +153,7 @@ func (r *runner) startArrived(ctx context.Context, hasRun bool) error {
 		if status, err = r.status(r.id); err != nil || errors.Is(ctx.Err(), context.Canceled) {
 			return errors.Join(failure, err, ctx.Err())
 		}
-		if failure != nil && !hasRun && r.run == nil && !isActive(status) {
+		if failure != nil && !hasRun && r.run == nil && !isActive(status) && !m.Former.HasFailedToStart() {
 			return r.rollBackMove(view, m, i, failure)
 		}
 	}

@@ -8,9 +8,6 @@ import (
 	"incusd/internal/workload/health"
 )
 
-// maxStartFailures is how often autostart tries an instance.
-const maxStartFailures = 3
-
 // ownership says whose an instance is, from the view of this member.
 type ownership int
 
@@ -33,8 +30,6 @@ type desired struct {
 	// startReported says that the last recorded power event is a completed start.
 	startReported bool
 	evacuated     bool
-	// alwaysStart and neverStart are boot.autostart=true and false. With neither, an instance returns to its last state.
-	alwaysStart, neverStart bool
 	// autorestart is boot.autorestart, and restartsUnhealthy is healthcheck.action=restart.
 	autorestart, restartsUnhealthy bool
 	// offline says that the row may be stale, or that the store accepts no proposals. The result of mayStartOffline is in
@@ -51,36 +46,31 @@ type desired struct {
 }
 
 // keepsTrying reports whether a failed start is repeated without end.
-func (d desired) keepsTrying() bool { return d.running && (d.autorestart || d.restartsUnhealthy) }
+func (d desired) keepsTrying() bool { return d.autorestart || d.restartsUnhealthy }
 
 // observed is what this member knows about a container.
 type observed struct {
 	status api.StatusCode
-	// watched says that this daemon has seen the container running and has not stopped it. exited then says that the
-	// container has exited, and rebooted that it did so to reboot.
-	watched, exited, rebooted bool
+	intent intent
+	// watched says that this daemon has seen the container running and has not stopped it.
+	watched bool
+	// exit is that of the watched container, until it is recorded; otherwise the zero value.
+	exit event
 	// startReported says that this daemon has reported the start of the watched container.
 	startReported bool
-	stopRequested bool
-	// outlastedEvacuation says that the container has not shut down for the evacuation, which may not kill it.
-	outlastedEvacuation bool
 	// plugged says that host-side NICs may exist.
 	plugged bool
 	// mayBeFrozen says that an interrupted copy may have left the container frozen.
 	mayBeFrozen bool
 	// hasRun says that the container has been started on this host. It is observed only in the phase InstanceCreating.
 	hasRun bool
-	// stoppedByDaemon says that an evacuation, a move, a promotion, a restore, an update or the restart of a protected
-	// container has left it stopped. It then starts again even with boot.autostart=false.
-	stoppedByDaemon bool
-	// powerDecided says that boot.autostart=true has had its effect, or that a request has overridden it.
-	powerDecided bool
 	// configStale says that the running container lacks part of its configuration.
-	configStale   bool
-	startFailures int
-	// restartPending says that an automatic restart is scheduled, and restartDue that nothing delays it any more.
-	restartPending, restartDue bool
+	configStale bool
+	// restartDue says that nothing delays an automatic restart any more.
+	restartDue bool
 }
+
+func (o observed) hasExited() bool { return o.exit.kind != "" }
 
 // A step is one action that brings the observed state closer to the desired state.
 type step string
@@ -106,8 +96,8 @@ const (
 	stepConfigure     step = "configure"      // apply the configuration to the running container
 	stepStart         step = "start"          // autostart
 	stepRestart       step = "restart"        // after a reboot from inside
-	stepRecordExit    step = "record exit"    // the guest has powered off, which counts as a request to stop
-	stepStayStopped   step = "stay stopped"   // by boot.autostart=false, or because automatic restarts were switched off
+	stepRecordExit    step = "record exit"    // the container has exited, and is not started again
+	stepStayStopped   step = "stay stopped"   // because automatic restarts were switched off
 	stepWriteBack     step = "write back"     // bring the local record into the store
 	stepAwaitStore    step = "await store"    // the next step needs a quorum, or another member's confirmation
 	stepReportNoData  step = "report no data" // record missing data as the failure of autostart
@@ -215,7 +205,7 @@ func planContainer(d desired, o observed) step {
 		return stepThaw
 	case isActive(o.status):
 		return planActive(d, o)
-	case o.watched && !o.exited: // the watcher is about to report the exit
+	case o.watched && !o.hasExited(): // the watcher is about to report the exit
 		return stepNone
 	case o.status == api.Stopping:
 		return stepAwaitExit
@@ -228,11 +218,11 @@ func planContainer(d desired, o observed) step {
 // planActive never stops a container because the desired state is stopped. Requests clear that state only after the exit,
 // so the row is then older than the container, as after a recovery, and is corrected.
 func planActive(d desired, o observed) step {
-	restarts := o.restartDue && d.restartsUnhealthy && !o.stopRequested
+	restarts := o.restartDue && d.restartsUnhealthy
 	switch {
-	case !o.watched || o.exited:
+	case !o.watched || o.hasExited():
 		return stepWatch
-	case d.evacuated && o.outlastedEvacuation:
+	case d.evacuated && o.intent.state == intentOutlasted:
 		return stepNone
 	case d.evacuated:
 		return stepEvacuate
@@ -249,37 +239,38 @@ func planActive(d desired, o observed) step {
 }
 
 func planStopped(d desired, o observed) step {
-	if d.running && o.exited {
-		switch restart := o.rebooted || d.autorestart && !o.stopRequested; {
-		case !restart:
-			return stepRecordExit
-		case d.evacuated:
-			return stepNone
-		case !o.rebooted:
-			return stepDelayRestart
-		}
-		return stepRestart
-	}
-	if d.running && o.restartPending && !d.evacuated && !d.lacksData {
-		switch {
-		case !d.keepsTrying():
-			return stepStayStopped
-		case o.restartDue:
-			return stepRestartDelayed
-		}
+	switch {
+	case !d.running:
 		return stepNone
-	}
-	switch wanted := d.running || d.alwaysStart && !o.powerDecided; {
-	case !wanted, d.evacuated, o.startFailures >= maxStartFailures:
+	case o.hasExited():
+		return planExit(d, o.intent.next(o.exit))
+	case d.evacuated:
 		return stepNone
-	case d.neverStart && !o.stoppedByDaemon && d.pending != state.OperationRebuild: // an earlier daemon has stopped it for that
-		return stepStayStopped
 	case d.lacksData && !d.failed:
 		return stepReportNoData
 	case d.lacksData:
 		return stepAwaitData
+	case o.intent.state == intentDue:
+		return stepStart
+	case o.intent.state == intentBackoff && !d.keepsTrying():
+		return stepStayStopped
+	case o.intent.state == intentBackoff && o.restartDue:
+		return stepRestartDelayed
 	}
-	return stepStart
+	return stepNone
+}
+
+// planExit returns the step that leads to the intent after an exit.
+func planExit(d desired, after intent) step {
+	switch {
+	case !after.isRunningInRow():
+		return stepRecordExit
+	case d.evacuated:
+		return stepNone
+	case after.state == intentBackoff:
+		return stepDelayRestart
+	}
+	return stepRestart
 }
 
 // desiredState reads the desired state of an instance for a member. i is nil if the cluster has no such instance.
@@ -298,8 +289,6 @@ func desiredState(view *state.View, i *state.Instance, member string) desired {
 	} else if view.OwnedByOther(i, member) {
 		d.owner = ownedThere
 	}
-	autostart, set := api.ParseBool(config["boot.autostart"])
-	d.alwaysStart, d.neverStart = autostart && !i.Held, set && !autostart && !view.AwaitsStartAfterPromotion(i)
 	d.autorestart, _ = api.ParseBool(config["boot.autorestart"])
 	d.restartsUnhealthy = health.Restarts(config)
 	return d

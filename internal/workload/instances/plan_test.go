@@ -12,16 +12,19 @@ import (
 var (
 	wantRunning = desired{owner: ownedHere, phase: state.InstanceCreated, running: true, startReported: true}
 	wantStopped = desired{owner: ownedHere, phase: state.InstanceCreated}
-	running     = observed{status: api.Running, watched: true, plugged: true, powerDecided: true}
-	stopped     = observed{status: api.Stopped, powerDecided: true}
-	exited      = observed{status: api.Stopped, watched: true, exited: true, powerDecided: true}
+	running     = observed{status: api.Running, watched: true, plugged: true, intent: intent{state: intentRunning}}
+	stopped     = observed{status: api.Stopped, intent: intent{state: intentDue}}
+	exited      = observed{status: api.Stopped, watched: true, exit: event{kind: eventPoweredOff}, intent: running.intent}
 )
 
 func TestPlan(t *testing.T) {
 	restarting := wantRunning
 	restarting.autorestart, restarting.restartsUnhealthy = true, true
 	due := func(o observed) observed {
-		o.restartPending, o.restartDue = true, true
+		o.restartDue = true
+		if o.status == api.Stopped {
+			o.intent.state = intentBackoff
+		}
 		return o
 	}
 	for _, c := range []struct {
@@ -50,12 +53,12 @@ func TestPlan(t *testing.T) {
 		{"unknown phase", wantRunning, stopped, func(d *desired, _ *observed) { d.phase = "moving" }, stepNone},
 		{"moving away", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = state.OperationMove }, stepNone},
 		{"moving away, unwatched", wantRunning, running, func(d *desired, o *observed) { d.pending, o.watched = state.OperationMove, false }, stepWatch},
-		{"moving away, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.rebooted = state.OperationMove, true }, stepNone},
+		{"moving away, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.exit.kind = state.OperationMove, eventRebooted }, stepNone},
 		{"arrived", wantRunning, stopped, func(d *desired, _ *observed) { d.pending, d.switched = state.OperationMove, true }, stepArrive},
 		{"arrived and started", wantRunning, running, func(d *desired, _ *observed) { d.pending, d.switched = state.OperationMove, true }, stepArrive},
 		{"arrived, offline", wantRunning, stopped, func(d *desired, _ *observed) { d.pending, d.switched, d.offline = state.OperationMove, true, true }, stepAwaitStore},
 		{"interrupted rebuild", wantStopped, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepFinishRebuild},
-		{"unused volume left, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.rebooted = state.OperationRebuild, true }, stepRestart},
+		{"unused volume left, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.pending, o.exit.kind = state.OperationRebuild, eventRebooted }, stepRestart},
 		{"unused volume left, host booted", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = state.OperationRebuild }, stepStart},
 		{"unknown operation", wantRunning, stopped, func(d *desired, _ *observed) { d.pending = "future" }, stepNone},
 		{"interrupted copy", wantRunning, running, func(_ *desired, o *observed) { o.mayBeFrozen = true }, stepThaw},
@@ -66,41 +69,35 @@ func TestPlan(t *testing.T) {
 		{"configuration changed", wantRunning, running, func(_ *desired, o *observed) { o.configStale = true }, stepConfigure},
 		{"row older than the container", wantStopped, running, func(*desired, *observed) {}, stepReportStart},
 
-		{"exit not delivered yet", wantRunning, exited, func(_ *desired, o *observed) { o.exited = false }, stepNone},
+		{"exit not delivered yet", wantRunning, exited, func(_ *desired, o *observed) { o.exit = event{} }, stepNone},
 		{"exited without a daemon", wantRunning, stopped, func(_ *desired, o *observed) { o.status = api.Stopping }, stepAwaitExit},
 		{"exited with NICs", wantRunning, exited, func(_ *desired, o *observed) { o.plugged = true }, stepUnplug},
 		{"powered off", wantRunning, exited, func(*desired, *observed) {}, stepRecordExit},
-		{"rebooted", wantRunning, exited, func(_ *desired, o *observed) { o.rebooted = true }, stepRestart},
-		{"rebooted during an evacuation", wantRunning, exited, func(d *desired, o *observed) { d.evacuated, o.rebooted = true, true }, stepNone},
-		{"autorestart", restarting, exited, func(*desired, *observed) {}, stepDelayRestart},
-		{"autorestart offline", restarting, exited, func(d *desired, _ *observed) { d.offline = true }, stepDelayRestart},
-		{"restart delayed", restarting, stopped, func(_ *desired, o *observed) { o.restartPending = true }, stepNone},
+		{"rebooted", wantRunning, exited, func(_ *desired, o *observed) { o.exit.kind = eventRebooted }, stepRestart},
+		{"rebooted during an evacuation", wantRunning, exited, func(d *desired, o *observed) { d.evacuated, o.exit.kind = true, eventRebooted }, stepNone},
+		{"autorestart", restarting, exited, func(_ *desired, o *observed) { o.exit.restarts = true }, stepDelayRestart},
+		{"autorestart offline", restarting, exited, func(d *desired, o *observed) { d.offline, o.exit.restarts = true, true }, stepDelayRestart},
+		{"restart delayed", restarting, stopped, func(_ *desired, o *observed) { o.intent.state = intentBackoff }, stepNone},
 		{"restart due", restarting, due(stopped), func(*desired, *observed) {}, stepRestartDelayed},
-		{"restart due after autostart gave up", restarting, due(stopped), func(_ *desired, o *observed) { o.startFailures = maxStartFailures }, stepRestartDelayed},
-		{"restart due, autostart=false", restarting, due(stopped), func(d *desired, _ *observed) { d.neverStart = true }, stepRestartDelayed},
 		{"restart due, switched off", wantRunning, due(stopped), func(*desired, *observed) {}, stepStayStopped},
 		{"restart due, stopped by a user", restarting, due(stopped), func(d *desired, _ *observed) { d.running = false }, stepNone},
 		{"restart due, evacuated", restarting, due(stopped), func(d *desired, _ *observed) { d.evacuated = true }, stepNone},
 		{"restart due, unconfirmed", restarting, due(stopped), func(d *desired, _ *observed) { d.unconfirmed = true }, stepAwaitStore},
 		{"unhealthy", restarting, due(running), func(*desired, *observed) {}, stepRestartUnhealthy},
-		{"unhealthy after a stop", restarting, due(running), func(_ *desired, o *observed) { o.stopRequested = true }, stepNone},
 		{"unhealthy during a move", restarting, due(running), func(d *desired, _ *observed) { d.pending = state.OperationMove }, stepNone},
 		{"unhealthy, start forbidden", restarting, due(running), func(d *desired, _ *observed) { d.offline = true }, stepAwaitStore},
 		{"unhealthy and reconfigured", restarting, due(running), func(_ *desired, o *observed) { o.configStale = true }, stepConfigure},
 		{"unhealthy and reconfigured, offline", restarting, due(running), func(d *desired, o *observed) {
 			d.offline, d.startsOffline, o.configStale = true, true, true
 		}, stepRestartUnhealthy},
-		{"autorestart after a stop", wantRunning, exited, func(d *desired, o *observed) { d.autorestart, o.stopRequested = true, true }, stepRecordExit},
+		{"autorestart after a stop", wantRunning, exited, func(_ *desired, o *observed) { o.exit.restarts, o.intent.state = true, intentStopping }, stepRecordExit},
 
 		{"host booted", wantRunning, stopped, func(*desired, *observed) {}, stepStart},
-		{"autostart gave up", wantRunning, stopped, func(_ *desired, o *observed) { o.startFailures = maxStartFailures }, stepNone},
-		{"autostart=false", wantRunning, stopped, func(d *desired, _ *observed) { d.neverStart = true }, stepStayStopped},
-		{"autostart=true", wantStopped, stopped, func(d *desired, o *observed) { d.alwaysStart, o.powerDecided = true, false }, stepStart},
-		{"autostart=true, stopped by a user", wantStopped, stopped, func(d *desired, _ *observed) { d.alwaysStart = true }, stepNone},
+		{"autostart gave up", wantRunning, stopped, func(_ *desired, o *observed) { o.intent.state = intentFailed }, stepNone},
 
 		{"offline, host booted", wantRunning, stopped, func(d *desired, _ *observed) { d.offline, d.startsOffline = true, true }, stepStart},
 		{"offline, start forbidden", wantRunning, stopped, func(d *desired, _ *observed) { d.offline = true }, stepAwaitStore},
-		{"offline, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.offline, d.startsOffline, o.rebooted = true, true, true }, stepRestart},
+		{"offline, rebooted", wantRunning, exited, func(d *desired, o *observed) { d.offline, d.startsOffline, o.exit.kind = true, true, eventRebooted }, stepRestart},
 		{"offline, powered off", wantRunning, exited, func(d *desired, _ *observed) { d.offline = true }, stepRecordExit},
 		{"offline, deleting", wantStopped, stopped, func(d *desired, _ *observed) { d.offline, d.phase = true, state.InstanceDeleting }, stepAwaitStore},
 		{"offline, stopped locally", wantStopped, stopped, func(d *desired, _ *observed) { d.offline, d.unsaved = true, true }, stepAwaitStore},
@@ -110,7 +107,6 @@ func TestPlan(t *testing.T) {
 
 		{"evacuating", wantRunning, running, func(d *desired, _ *observed) { d.evacuated = true }, stepEvacuate},
 		{"evacuated", wantRunning, stopped, func(d *desired, _ *observed) { d.evacuated = true }, stepNone},
-		{"restored with autostart=false", wantRunning, stopped, func(d *desired, o *observed) { d.neverStart, o.stoppedByDaemon = true, true }, stepStart},
 	} {
 		c.change(&c.d, &c.o)
 		if got := plan(c.d, c.o); got != c.want {
@@ -127,13 +123,13 @@ func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 	for range 100_000 {
 		d := desired{
 			owner: ownership(random.IntN(4)), phase: phases[random.IntN(4)], pending: []string{"", state.OperationRebuild, "future"}[random.IntN(3)],
-			running: flip(), startReported: flip(), evacuated: flip(), alwaysStart: flip(), neverStart: flip(), autorestart: flip(),
+			running: flip(), startReported: flip(), evacuated: flip(), autorestart: flip(),
 			offline: flip(), startsOffline: flip(), unsaved: flip(), restartsUnhealthy: flip(),
 		}
 		o := observed{
-			status: statuses[random.IntN(5)], watched: flip(), exited: flip(), rebooted: flip(), startReported: flip(), stopRequested: flip(),
-			plugged: flip(), mayBeFrozen: flip(), hasRun: flip(), stoppedByDaemon: flip(), powerDecided: flip(), configStale: flip(),
-			restartPending: flip(), restartDue: flip(),
+			status: statuses[random.IntN(5)], watched: flip(), startReported: flip(), plugged: flip(), mayBeFrozen: flip(), hasRun: flip(),
+			configStale: flip(), restartDue: flip(), intent: intent{state: intentStates[random.IntN(len(intentStates))]},
+			exit: event{kind: []eventKind{"", eventRebooted, eventPoweredOff}[random.IntN(3)], restarts: flip()},
 		}
 		mine := d.owner == ownedHere || d.owner == ownerless
 		allowed := true

@@ -37,7 +37,7 @@ func ActionApplies(action string, i *state.Instance, now api.InstanceState) bool
 	case action == opUnfreeze:
 		return status == api.Frozen
 	case action == opStop && status == api.Stopped:
-		return i.Running || now.AwaitsRestart() // it would be started again
+		return i.IsWanted()
 	}
 	return status == api.Running || status == api.Ready
 }

@@ -17,7 +17,7 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 	if err := view.PermitRebuild(i); err != nil {
 		return nil, err
 	}
-	if i.Running && i.Failure == "" {
+	if i.Running && !i.HasFailedToStart() {
 		return nil, errRebuildRunning(i)
 	}
 	if view.SnapshotCount(i.ID) > 0 { // as in Incus; snapshots do not depend on the root volume
@@ -31,7 +31,7 @@ func (s *Service) PrepareRebuild(view *raftstore.View, i *state.Instance, source
 			if err != nil {
 				return err
 			}
-			if err := r.cancelFailedStart(ctx, i, by); err != nil {
+			if err := r.park(ctx, i, by); err != nil {
 				return err
 			}
 			return r.rebuild(ctx, image, config, by, func(next *state.Instance) error {

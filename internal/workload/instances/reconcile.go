@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"incusd/internal/controller"
@@ -16,6 +17,7 @@ type decision struct {
 	// row is nil if the cluster has no such instance.
 	row     *state.Instance
 	desired desired
+	exit    event
 	// stale says that there was no quorum for the read.
 	stale bool
 }
@@ -24,6 +26,7 @@ type decision struct {
 // all instances. It reports whether the runner has nothing to remember any more. freeSlot is called before a long wait.
 func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 	next, err := r.converge(ctx, freeSlot)
+	r.noteOutage(next.step, err)
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
@@ -43,10 +46,6 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 		r.lastError = controller.LastError{}
 		if retry, ok := r.nextRetry(); ok {
 			r.retryAfter(retry)
-			return false
-		}
-		if r.stoppedByDaemon && next.desired.owner == ownedThere && r.mayHaveLeft(r.id) { // a rollback must find that the move has stopped it
-			r.retryAfter(retryInterval)
 			return false
 		}
 		return next.desired.owner != ownedHere && r.run == nil
@@ -71,12 +70,8 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 			}
 			next, err = r.decideFromStore(ctx)
 		}
-		if err != nil || next.step == stepStart || next.step == stepAwaitStore || next.step == stepAwaitData {
+		if err != nil || slices.Contains([]step{stepNone, stepStart, stepAwaitStore, stepAwaitData}, next.step) {
 			return next, err
-		}
-		if next.step == stepNone {
-			r.powerDecided = r.powerDecided || synced
-			return next, nil
 		}
 		if next.step == stepEvacuate {
 			if r.expectsShutdown.Load() {
@@ -110,36 +105,40 @@ func (r *runner) decideFromStore(ctx context.Context) (decision, error) {
 }
 
 func (r *runner) decide(view *state.View, offline bool) (decision, error) {
-	i, record := r.localRow(view, r.id), r.journal.get(r.id)
-	r.powerDecided = r.powerDecided || record != nil && record.Requested
-	o, err := r.observe(view, i)
+	i := r.localRow(view, r.id)
+	d := desiredState(view, i, r.cfg.Store.ID())
+	d.offline, d.unsaved, d.unconfirmed = offline, r.journal.get(r.id) != nil, r.isUnconfirmed(view)
+	d.startsOffline = d.startsOffline && r.outdated == nil && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
+	r.followRow(d)
+	r.followEvacuation(view, i)
+	o, err := r.observe(view, i, d)
 	if err != nil {
 		return decision{}, err
 	}
-	d := desiredState(view, i, r.cfg.Store.ID())
-	d.offline, d.unsaved, d.unconfirmed = offline, record != nil, r.isUnconfirmed(view)
-	d.startsOffline = d.startsOffline && r.outdated == nil && !r.mayHaveLeft(r.id) && !r.mayBePromoted()
-	if d.evacuated || d.lacksData || r.database != r.cfg.Store.ID() { // the end of either, or a join, is a reason to try again
-		r.startFailures = 0
-	}
-	r.database = r.cfg.Store.ID()
-	if d.evacuated && d.running && d.owner == ownedHere { // also if an earlier daemon has stopped it, before a reboot
-		r.stoppedByDaemon = true
-	}
 	r.observeRestart(view, i, d, &o)
-	return decision{step: plan(d, o), view: view, row: i, desired: d}, nil
+	return decision{step: plan(d, o), view: view, row: i, desired: d, exit: o.exit}, nil
 }
 
-func (r *runner) observe(view *state.View, i *state.Instance) (o observed, err error) {
-	now := time.Now()
-	o = observed{
-		plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed, stoppedByDaemon: r.stoppedByDaemon,
-		powerDecided: r.powerDecided, startFailures: r.startFailures, outlastedEvacuation: r.observeEvacuation(view, i),
+// followRow reports what others have changed in the row, such as a move or a recovery. The exit of a run is recorded first.
+func (r *runner) followRow(d desired) {
+	switch isHere := d.owner == ownedHere || d.owner == ownerless; {
+	case r.run != nil:
+	case isHere && d.running:
+		r.report(eventWanted)
+	default:
+		r.report(eventStopped)
 	}
+	if d.evacuated || d.lacksData || r.database != r.cfg.Store.ID() { // the end of either, or a join, is a reason to try again
+		r.report(eventUnblocked)
+	}
+	r.database = r.cfg.Store.ID()
+}
+
+func (r *runner) observe(view *state.View, i *state.Instance, d desired) (o observed, err error) {
+	now := time.Now()
+	o = observed{intent: r.intent, plugged: !r.cleanup.unplugged && !now.Before(r.cleanup.unplugRetry), mayBeFrozen: !r.cleanup.thawed}
 	if r.run != nil { // before the status: an exit in between must not look like a new run
-		exit := r.run.exit.Load()
-		o.watched, o.exited, o.rebooted = true, exit != nil, exit != nil && exit.Reboot
-		o.startReported, o.stopRequested = r.run.reported, r.run.stopRequested
+		o.watched, o.exit, o.startReported = true, r.exitEvent(d.autorestart), r.run.reported
 	}
 	if i != nil && i.Phase == state.InstanceCreating {
 		if o.hasRun, err = r.hasRun(r.id); err != nil {
@@ -163,7 +162,8 @@ func (r *runner) nextRetry() (d time.Duration, ok bool) {
 
 func (r *runner) execute(ctx context.Context, d decision) error {
 	// A container that has died with its disk must stay wanted, or the holder of its replica would not take it over.
-	if exited := d.step == stepRecordExit || d.step == stepRestart || d.step == stepDelayRestart; exited && !r.run.stopRequested {
+	exited := d.step == stepRecordExit || d.step == stepRestart || d.step == stepDelayRestart
+	if exited && r.intent.state != intentStopping {
 		if err := r.cfg.Replicas.CheckPools(ctx, d.view, r.id); err != nil {
 			return err
 		}
@@ -171,15 +171,8 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	switch d.step { // these have their own timeouts
 	case stepEvacuate:
 		return r.stopForEvacuation(ctx, d.view, d.row)
-	case stepRestart:
-		if d.desired.keepsTrying() {
-			return r.startOrDelay(ctx, d.view, d.row)
-		}
-		return r.startAgain(ctx, d.view, d.row, nil)
-	case stepDelayRestart:
-		return r.delayRestart(ctx, d.row, "shutdown", r.exitCause())
-	case stepRestartDelayed:
-		return r.startOrDelay(ctx, d.view, d.row)
+	case stepRestart, stepRestartDelayed:
+		return r.restartUnattended(ctx, d.view, d.row)
 	case stepRestartUnhealthy:
 		return r.restartUnhealthy(ctx, d.view, d.row)
 	case stepSettleUpdate:
@@ -222,11 +215,13 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepConfigure:
 		_ = r.configure(ctx, d.view, d.row) // it logs the failure and schedules a retry
 	case stepRecordExit:
-		return r.finishStop(ctx, d.view, d.row, "shutdown", nil)
+		return r.finishStop(ctx, d.view, d.row, d.exit, powerChange{event: "shutdown"})
+	case stepDelayRestart:
+		return r.recordStop(ctx, d.row, d.exit, powerChange{event: "shutdown"})
 	case stepReportNoData:
 		return r.recordPower(ctx, d.row, powerChange{running: d.row.Running, failure: d.view.CheckData(r.id).Error()})
 	case stepStayStopped:
-		return r.recordStop(ctx, d.row, powerChange{})
+		return r.recordStop(ctx, d.row, event{kind: eventRestartsDisabled}, powerChange{})
 	}
 	return nil
 }

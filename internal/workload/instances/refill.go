@@ -38,7 +38,7 @@ func (s *Service) Refill(ctx context.Context, id string, content refill.Content,
 		if err := r.replaceRoot(ctx, rootSteps{root: root, record: attempt.Claim, fill: attempt.Write, switchOver: attempt.Commit}); err != nil {
 			return err
 		}
-		r.powerDecided, r.startFailures = false, 0
+		r.report(eventUnblocked)
 		return nil
 	})
 }

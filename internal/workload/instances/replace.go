@@ -195,7 +195,6 @@ func (t *restoration) killContainer(ctx context.Context) error {
 		return err
 	}
 	t.endRun()
-	t.stoppedByDaemon = true
 	if _, err := t.stop(context.WithoutCancel(ctx), status, 0, stopOrder{cause: causeRestore, by: t.by}); err != nil {
 		return err
 	}

@@ -8,8 +8,7 @@ import (
 	"incusd/internal/state"
 )
 
-// activate completes the promotion of an instance to this member. Autostart then starts the container, even with
-// boot.autostart=false.
+// activate completes the promotion of an instance to this member. Autostart then starts the container.
 func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instance) error {
 	if err := r.removeContainer(ctx); err != nil { // of an earlier time as the owner
 		return err
@@ -21,7 +20,7 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 	if err != nil { // the start fails for the same reason, and records it
 		config = map[string]string{state.PowerKey: state.PowerStopped}
 	}
-	r.stoppedByDaemon, r.powerDecided, r.startFailures = true, true, 0
+	r.report(eventUnblocked)
 	return r.cfg.Propose(ctx, state.KindReplicaActivate, state.ReplicaActivate{ID: i.ID, Generation: i.Generation, Config: config}, nil)
 }
 
@@ -30,7 +29,7 @@ func (r *runner) activate(ctx context.Context, view *state.View, i *state.Instan
 // lease rules a takeover out.
 func (r *runner) mayBePromoted() bool {
 	replication, ok := r.cfg.Store.Local().Replication(r.id)
-	restarts, _ := r.health.Restart(r.id) // a pending restart continues the run
+	restarts := r.intent.state == intentBackoff // which continues the run
 	return ok && replication.Holder != "" && r.run == nil && !restarts && !r.cfg.Leases.Leased(r.id)
 }
 

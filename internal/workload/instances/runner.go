@@ -1,6 +1,7 @@
 package instances
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -27,14 +28,12 @@ type runner struct {
 
 	// The remaining fields belong to the holder of the lock. They are what this daemon knows of the container beyond its
 	// row and its status; see observed for their meaning.
-	run             *run // nil unless this daemon has seen the container running, and has not stopped it
-	cleanup         cleanup
-	offline         bool       // the current operation cannot use the store
-	outdated        *api.Error // set if the offline row is known to lack a committed change
-	arriving        bool       // the current start is that of a move
-	stoppedByDaemon bool
-	powerDecided    bool
-	startFailures   int
+	intent   intent
+	run      *run // nil unless this daemon has seen the container running, and has not stopped it
+	cleanup  cleanup
+	offline  bool       // the current operation cannot use the store
+	outdated *api.Error // set if the offline row is known to lack a committed change
+	arriving bool       // the current start is that of a move
 	// database is the ID of the database at the last decision.
 	database  string
 	config    appliedConfig
@@ -58,10 +57,6 @@ type run struct {
 	reported bool
 	// autostarted is when the daemon started the container, or completed an interrupted start, without a request.
 	autostarted time.Time
-	// stopRequested says that a user has asked the container to shut down, even if that request has timed out.
-	stopRequested bool
-	// outlastedEvacuation says that the evacuation of this member has stopped waiting for the container.
-	outlastedEvacuation bool
 	// imageCheck is the health check of the image, or nil. It is valid if hasImageCheck is set.
 	imageCheck    *application.Healthcheck
 	hasImageCheck bool
@@ -80,9 +75,7 @@ func (r *runner) watch() *run {
 	current := &run{ctx: ctx, cancel: cancel, exited: exited}
 	r.run = current
 	r.cleanup.unplugged = false
-	r.stoppedByDaemon = false
-	r.startFailures = 0
-	r.powerDecided = true
+	r.report(eventStarted)
 	r.spawn(func(context.Context) {
 		defer cancel()
 		for ctx.Err() == nil {
@@ -109,7 +102,24 @@ func (r *runner) endRun() {
 	if r.run != nil {
 		r.run.cancel()
 		r.run = nil
+		r.report(eventInterrupted)
 	}
+}
+
+// exitEvent describes the exit of the watched container; the zero value if there is none, or it still runs.
+func (r *runner) exitEvent(restarts bool) event {
+	if r.run == nil {
+		return event{}
+	}
+	switch end := r.run.exit.Load(); {
+	case end == nil:
+		return event{}
+	case end.Reboot:
+		return event{kind: eventRebooted}
+	case end.Killed || end.Cause != "":
+		return event{kind: eventCrashed, cause: cmp.Or(end.Cause, "it was killed"), restarts: restarts}
+	}
+	return event{kind: eventPoweredOff, restarts: restarts}
 }
 
 // retryAfter schedules a reconciliation in place of any that is scheduled.
@@ -149,7 +159,7 @@ func newRunnerSet(h *host) *runnerSet {
 // get returns the runner of an instance, and creates it if necessary. The caller holds s.mu.
 func (s *runnerSet) get(id string) *runner {
 	if s.byID[id] == nil {
-		s.byID[id] = &runner{host: s.host, set: s, id: id, stoppedByDaemon: s.host.cfg.Departures.WasInterrupted(id)}
+		s.byID[id] = &runner{host: s.host, set: s, id: id}
 	}
 	return s.byID[id]
 }

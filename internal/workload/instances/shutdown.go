@@ -15,7 +15,7 @@ import (
 )
 
 // Shutdown stops all containers of this member for a shutdown of the host, in descending order of boot.stop.priority. They
-// start again with the next daemon; this one starts nothing more. When ctx ends, the remaining containers are killed.
+// start again with the next daemon, as after a boot; this one starts nothing more. When ctx ends, the remaining containers are killed.
 // progress is told which instances are still stopping, and which are killed. It is called from several goroutines.
 func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 	s.shuttingDown.Store(true)
@@ -41,6 +41,7 @@ func (s *Service) Shutdown(ctx context.Context, progress func(text string)) {
 		stopping.Go(func() { s.shutdownInOrder(ctx, view.View, sequence, progress) })
 	}
 	stopping.Wait()
+	s.setBooted(true)
 }
 
 // couldDelayOthers reports whether a tenant has given a container a long timeout. Its project then shuts down beside the others, or it

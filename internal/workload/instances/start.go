@@ -37,7 +37,6 @@ func (r *runner) handleStart(ctx context.Context, by *api.EventRequestor) error 
 	if err != nil {
 		return err
 	}
-	r.powerDecided = true
 	if !isActive(status) {
 		return r.start(ctx, view, i, "started", by)
 	}
@@ -278,24 +277,44 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 	return err
 }
 
-// startAgain is the second half of a restart. If the start fails, the instance is recorded as stopped, and even an
-// ephemeral one is kept. A start that the daemon's exit or the store interrupts is left to the reconciler.
-//
-// With automatic failover, the desired state stays running, because the cause may be a pool whose failure is not known yet.
-// Autostart then tries the instance as after a boot, and the replicated state decides about a takeover.
+// startAgain starts a container that is still wanted after its exit. If that fails, the reconciler goes on as after a boot.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
-	replication, isReplicated := view.Replication(r.id)
-	staysWanted := isReplicated && replication.Protection.Auto
-	if staysWanted {
-		r.stoppedByDaemon = true // until it runs
-	}
 	err := r.start(ctx, view, i, "restarted", by)
 	if err == nil || !r.hasStartFailed(ctx, err) {
 		return err
 	}
+	change := powerChange{by: by}
+	if i.Config[state.PowerKey] == state.PowerRunning { // the end of the previous run is not recorded yet
+		change.event = "shutdown"
+	}
+	r.recordFailedStart(ctx, view, i, err, change)
+	return failedStart{err}
+}
+
+// recordFailedStart counts the failure of a start that the daemon is to repeat.
+func (r *runner) recordFailedStart(ctx context.Context, view *state.View, i *state.Instance, failure error, c powerChange) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	return errors.Join(err, r.recordStop(ctx, i, powerChange{running: staysWanted, event: "shutdown", by: by}))
+	d := desiredState(view, i, r.cfg.Store.ID())
+	r.endRun()
+	r.followRow(d)
+	r.cfg.Log.Warn("an instance has not started", "instance", i.Name, "project", i.Project, "attempt", r.intent.failures+1, "err", failure)
+	if err := r.recordStop(ctx, i, event{kind: eventStartFailed, cause: failure.Error(), restarts: d.keepsTrying()}, c); err != nil {
+		r.cfg.Log.Warn("cannot record a failed start", "instance", i.Name, "project", i.Project, "err", err)
+	}
+}
+
+// A failedStart is the error of a start that the intent has counted.
+type failedStart struct{ error }
+
+func (f failedStart) Unwrap() error { return f.error }
+
+// restartUnattended is startAgain for the reconciler, which need not report or repeat a failedStart.
+func (r *runner) restartUnattended(ctx context.Context, view *state.View, i *state.Instance) error {
+	if err := r.startAgain(ctx, view, i, nil); !errors.As(err, new(failedStart)) {
+		return err
+	}
+	return nil
 }
 
 // hasStartFailed reports whether the error of a start is final, and the container is stopped. Otherwise the daemon's exit or the

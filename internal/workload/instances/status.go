@@ -96,7 +96,7 @@ func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, 
 	out.Status = out.StatusCode.String()
 	report := s.health.Report(i.ID)
 	out.Health, out.Restarts = report.Health, report.Restarts
-	out.LastExit = i.LastExit()
+	out.LastExit, out.Outage = i.LastExit(), s.Outage(view, i)
 	if detail != WithUsage {
 		return out
 	}

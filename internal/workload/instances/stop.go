@@ -30,48 +30,55 @@ func (r *runner) handleStop(ctx context.Context, timeout time.Duration, by *api.
 	if err != nil {
 		return err
 	}
-	r.powerDecided = true
+	stopped := event{kind: eventStopped}
 	switch {
-	case status == api.Stopped && i.Running: // it would be started again
-		return r.finishStop(ctx, view, i, "shutdown", by)
+	case status == api.Stopped && i.IsWanted():
+		return r.finishStop(ctx, view, i, stopped, powerChange{event: "shutdown", by: by})
 	case status == api.Stopped:
 		return errAlreadyStopped()
 	}
 	if r.run == nil {
 		r.watch()
 	}
-	r.run.stopRequested = true
-	event, err := r.stop(ctx, status, timeout, stopOrder{cause: causeForced, by: by})
+	r.report(eventStopRequested)
+	lifecycle, err := r.stop(ctx, status, timeout, stopOrder{cause: causeForced, by: by})
 	if err == nil {
 		err = r.cfg.Failpoint.At(PointStopped)
+	} else if r.checkStopped(r.id, err) != nil {
+		r.report(eventKeepsRunning)
 	}
 	if err != nil {
 		return err
 	}
 	if r.exitKeys(i)[state.ExitCodeKey] == exitCodeKilled { // it has not shut down
-		event = "stopped"
+		lifecycle = "stopped"
 	}
-	return r.finishStop(ctx, view, i, event, by)
+	return r.finishStop(ctx, view, i, stopped, powerChange{event: lifecycle, by: by})
 }
 
-// cancelFailedStart clears the desired power state of an instance whose autostart has given up, so that a request for a
-// stopped instance is not refused.
-func (r *runner) cancelFailedStart(ctx context.Context, i *state.Instance, by *api.EventRequestor) error {
-	if !i.Running || i.Failure == "" {
+// park ends the attempts to start an instance whose starts have failed, so that a request for a stopped instance is not refused.
+// The instance keeps its failure until a user starts or stops it.
+func (r *runner) park(ctx context.Context, i *state.Instance, by *api.EventRequestor) error {
+	if !i.HasFailedToStart() {
 		return nil
 	}
 	if status, err := r.status(r.id); err != nil || status != api.Stopped {
 		return err
 	}
-	// Only an explicit stop may make a takeover final, or prevent one.
+	if err := r.checkNoTakeoverDue(ctx, i); err != nil {
+		return err
+	}
+	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation, Failure: i.Failure}, by)
+}
+
+// checkNoTakeoverDue guards the requests for an instance that has failed to start. Only an explicit stop may make a takeover final, or
+// prevent one.
+func (r *runner) checkNoTakeoverDue(ctx context.Context, i *state.Instance) error {
 	view := r.cfg.Store.Local().View
 	if err := cmp.Or(view.CheckTakeoverFinal(i.ID), view.CheckNoHandoverDue(i)); err != nil {
 		return err
 	}
-	if err := r.cfg.Replicas.CheckPools(ctx, view, r.id); err != nil { // a failure may not be in the view yet
-		return err
-	}
-	return r.cfg.Propose(ctx, state.KindInstancePower, state.InstancePower{ID: i.ID, Generation: i.Generation}, by)
+	return r.cfg.Replicas.CheckPools(ctx, view, r.id) // a failure may not be in the view yet
 }
 
 func errAlreadyStopped() error {
@@ -92,11 +99,7 @@ func (r *runner) handleStopForMove(ctx context.Context, order stopOrder) error {
 		return err
 	}
 	r.unplug(ctx)
-	if r.run != nil {
-		r.run.stopRequested = true
-	}
-	r.powerDecided = true
-	return r.finishStop(ctx, view, i, "shutdown", order.by)
+	return r.finishStop(ctx, view, i, event{kind: eventStopped}, powerChange{event: "shutdown", by: order.by})
 }
 
 // handleRestart stops an instance for a user and starts it again. A timeout of 0 kills it.
@@ -185,38 +188,45 @@ func (s *runnerSet) shutDown(ctx context.Context, op *operation, id string, time
 	return err
 }
 
-// finishStop records that an instance has stopped, and deletes it if it is ephemeral. Offline, the deletion is deferred.
-func (r *runner) finishStop(ctx context.Context, view *state.View, i *state.Instance, event string, by *api.EventRequestor) error {
-	if err := r.recordStop(ctx, i, powerChange{event: event, by: by, thenDelete: i.Ephemeral}); err != nil || !i.Ephemeral || r.offline {
+// finishStop is recordStop for an event after which nothing starts the container. It deletes an ephemeral instance, or defers that
+// while the runner is offline.
+func (r *runner) finishStop(ctx context.Context, view *state.View, i *state.Instance, e event, c powerChange) error {
+	c.thenDelete = i.Ephemeral
+	if err := r.recordStop(ctx, i, e, c); err != nil || !i.Ephemeral || r.offline {
 		return err
 	}
-	return r.delete(ctx, view, i, by)
+	return r.delete(ctx, view, i, c.by)
 }
 
-// recordStop records that the container of an instance has exited. The desired state becomes stopped, unless c.running is set.
-func (r *runner) recordStop(ctx context.Context, i *state.Instance, c powerChange) error {
-	c.config = map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false"}
+// recordStop reports an event of a stopped container, and records the resulting intent. After an error the run stays, so the
+// reconciler finds its exit again.
+func (r *runner) recordStop(ctx context.Context, i *state.Instance, e event, c powerChange) error {
+	r.intent = r.intent.next(e)
+	c.running, c.failure = r.intent.isRunningInRow(), r.intent.failure()
+	if c.running {
+		c.failure = cmp.Or(c.failure, i.Failure)
+	}
+	c.config = map[string]string{state.PowerKey: state.PowerStopped, state.ReadyKey: "false", state.CrashedKey: ""}
+	if r.intent.state == intentParked && r.intent.failures == 0 {
+		c.config[state.CrashedKey] = "true"
+	}
 	if i.IsApplication() { // an unknown exit must not appear as an earlier one
 		c.config[state.ExitCodeKey], c.config[state.ExitTimeKey] = "", ""
 		maps.Copy(c.config, r.exitKeys(i))
-		c.config[state.CrashedKey] = ""
-		byItself := c.by == nil && r.run != nil && !r.run.stopRequested
-		if code := c.config[state.ExitCodeKey]; byItself && !c.running && code != "" && code != "0" {
-			c.config[state.CrashedKey] = "true"
-		}
 	}
 	for key := range i.Config {
 		if _, ok := hostNameKeyDevice(key); ok {
 			c.config[key] = ""
 		}
 	}
-	err := r.recordPower(ctx, i, c)
-	if err == nil {
-		r.endRun()
-		r.startFailures = 0
+	if err := r.recordPower(ctx, i, c); err != nil {
+		return err
 	}
-	if err == nil && !c.running {
+	r.endRun()
+	if r.intent.state == intentBackoff {
+		r.scheduleRestart(i, r.intent.outage())
+	} else if !c.running {
 		r.health.Forget(r.id)
 	}
-	return err
+	return nil
 }

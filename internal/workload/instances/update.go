@@ -216,7 +216,7 @@ func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.In
 	}
 	return func(ctx context.Context, _ Progress) error {
 		return s.runners.do(ctx, i.ID, opRename, func(r *runner) error {
-			if err := r.cancelFailedStart(ctx, i, by); err != nil {
+			if err := r.park(ctx, i, by); err != nil {
 				return err
 			}
 			_, i, err := r.loadLinearizably(ctx)

@@ -26,11 +26,11 @@ func (r *runner) writeBack(ctx context.Context, view *state.View) error {
 		}
 		return r.journal.drop(r.id)
 	}
-	r.powerDecided = r.powerDecided || record.Requested
 	i, err := r.proposeRecord(ctx, view, i, record)
 	if err != nil {
 		return err
 	}
+	r.report(eventUnblocked) // its starts may have failed for lack of the store
 	if record.Delete && i.Ephemeral {
 		if err = r.checkStopped(r.id, errRunning(i)); err == nil {
 			err = r.delete(ctx, view, i, nil)

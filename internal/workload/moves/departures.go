@@ -13,8 +13,6 @@ type Departures struct {
 	disk Records
 	// unreadable says that the marks of the previous daemon are unknown.
 	unreadable bool
-	// inherited has the instances in those marks. It never changes.
-	inherited []string
 
 	// byMove has the instances that must not be started from a stale view.
 	byMove lock.Map[[]string]
@@ -30,7 +28,6 @@ func LoadDepartures(disk Records, log *slog.Logger) *Departures {
 	}
 	for move, instances := range stored {
 		d.byMove.Set(move, instances)
-		d.inherited = append(d.inherited, instances...)
 	}
 	return d
 }
@@ -55,9 +52,4 @@ func (d *Departures) set(move string, instances []string) error {
 func (d *Departures) MayHaveLeft(instance string) bool {
 	movesIt := func(move string) bool { return slices.Contains(d.byMove.Get(move), instance) }
 	return slices.ContainsFunc(d.byMove.IDs(), movesIt) || d.unreadable
-}
-
-// WasInterrupted reports whether the previous daemon has ended during a move for which it may have stopped an instance.
-func (d *Departures) WasInterrupted(instance string) bool {
-	return slices.Contains(d.inherited, instance)
 }

@@ -39,6 +39,8 @@ type Host struct {
 	// Unkillable makes Kill block without effect, as a hung disk does.
 	Unkillable atomic.Bool
 
+	hasBooted atomic.Bool
+
 	mu         sync.Mutex
 	records    map[string]json.RawMessage
 	poolErr    error
@@ -123,8 +125,21 @@ func (m *Host) runHook(action, name string) error {
 // Halt simulates a shutdown or a reboot from inside a container.
 func (m *Host) Halt(name string, reboot bool) { m.exit(name, runtime.End{Reboot: reboot}) }
 
+// Crash kills the init of a container.
+func (m *Host) Crash(name string) { m.exit(name, runtime.End{Killed: true}) }
+
+// HasBooted is true after a PowerCut.
+func (m *Host) HasBooted() (hasBooted, isKnown bool) { return m.hasBooted.Load(), true }
+
+// SetBooted sets the result of HasBooted.
+func (m *Host) SetBooted(hasBooted bool) error {
+	m.hasBooted.Store(hasBooted)
+	return nil
+}
+
 // PowerCut stops all containers at once.
 func (m *Host) PowerCut() {
+	m.hasBooted.Store(true)
 	for _, name := range m.Running() {
 		m.exit(name, runtime.End{Killed: true})
 	}

@@ -14,9 +14,6 @@ type NoDepartures struct{}
 // MayHaveLeft returns false.
 func (NoDepartures) MayHaveLeft(string) bool { return false }
 
-// WasInterrupted returns false.
-func (NoDepartures) WasInterrupted(string) bool { return false }
-
 // NoLeases fakes the failover service of a member without protected instances.
 type NoLeases struct{}
 

@@ -9,9 +9,13 @@ import (
 	"incusd/cmd/incus/internal/cli"
 )
 
-// writeHealth writes the result of an instance's health check, and its recent automatic restarts. s may be nil.
+// writeHealth writes an instance's outage, the result of its health check, and its recent automatic restarts. s may be nil.
 func writeHealth(a *cli.App, s *api.InstanceState) {
 	o := outline{w: a.Stdout}
+	if s != nil && s.Outage != "" {
+		fmt.Fprintln(a.Stdout)
+		o.line("Should run, but is down", s.Outage)
+	}
 	if s != nil && s.Health != nil {
 		fmt.Fprintln(a.Stdout)
 		o.section("Health", func(o outline) {

@@ -93,12 +93,14 @@ export function needsPermission(project, key) {
   return isBlocked ? `The project ${project.name} does not allow this (${key}).` : "";
 }
 
+/** @param {Container} c */
+const hasCrashed = (c) => c.status === "Stopped" && Boolean(c.config["volatile.last_state.crashed"]);
+
 /**
  * crashCode returns the exit code of an application that is stopped because it has failed, or "".
  * @param {Container} c
  */
-export const crashCode = (c) =>
-  (c.status === "Stopped" && c.config["volatile.last_state.crashed"] && c.config["volatile.last_state.exit_code"]) || "";
+export const crashCode = (c) => (hasCrashed(c) && c.config["volatile.last_state.exit_code"]) || "";
 
 /**
  * healthFaults describes each way in which a container can fail. A text is empty if it does not apply.
@@ -108,7 +110,7 @@ export function healthFaults({ container, usage }) {
   const { health, restarts } = usage?.state ?? {};
   return {
     unknown: container.status === "Error" ? "its state is unknown" : "",
-    crashed: crashCode(container) && `exited with code ${crashCode(container)}`,
+    crashed: crashCode(container) ? `exited with code ${crashCode(container)}` : hasCrashed(container) ? "crashed" : "",
     unhealthy: health?.status === "unhealthy" ? `unhealthy: ${health.failure || "its health check fails"}` : "",
     restarts: restarts ? `restarted because ${restarts.cause}` : "",
   };

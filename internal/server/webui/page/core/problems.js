@@ -251,9 +251,25 @@ function movableOf(f, items) {
  */
 const isSettled = ({ kind }, rollout) => (kind === "rollout_stopped" && !rollout.reason) || (kind === "format_held" && !rollout.held);
 
+/**
+ * addOutage adds a container that is down, unless it runs again or has the problem from a more recent source.
+ * @type {(problems: Problem[], f: Finding, items: Map<string, Item>) => void}
+ */
+function addOutage(problems, f, items) {
+  const item = items.get(containerKey({ project: f.project ?? "", name: f.instance ?? "" }));
+  if (!item || item.container.status === "Running") return;
+  const subject = containerSubject(item);
+  const isKnown = problems.some((p) => ["crashed", "autostart", "restarts"].includes(p.kind) && p.subject.page === subject.page);
+  if (!isKnown) problems.push({ subject, kind: "autostart", tone: "bad", text: f.cause });
+}
+
 /** @type {(problems: Problem[], f: Finding, config: Config, items: Map<string, Item>) => void} */
 function addFinding(problems, f, config, items) {
   if (supersededFindings.includes(f.code)) return;
+  if (f.code === "instance_down") {
+    addOutage(problems, f, items);
+    return;
+  }
   const subject = memberSubject(f.members?.length === 1 ? f.members[0] : "");
   const offline = f.code === "member_offline" && problems.find((p) => p.kind === "offline" && p.subject.page === subject.page);
   if (offline) {

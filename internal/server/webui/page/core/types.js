@@ -13,7 +13,8 @@
  * @typedef {{project?: string, name: string, pool?: string}} DataItem
  * @typedef {{instances?: DataItem[], volumes?: DataItem[]}} MemberData
  * @typedef {{project: string, instance: string, action: string, target: string, reason: string, unprotected?: string}} EvacuationStep
- * @typedef {{severity: string, code: string, members: string[] | null, cause: string, next_step: string}} Finding
+ * @typedef {{severity: string, code: string, members: string[] | null, cause: string, next_step: string,
+ *   project?: string, instance?: string}} Finding
  * @typedef {{findings: Finding[] | null, checked_at: string}} Diagnosis
  * @typedef {{uuid: string, status: string, severity: string, type: string, last_message: string, first_seen_at: string,
  *   project: string, location: string, entity_url: string}} Warning
@@ -27,7 +28,7 @@
  *   counters: {bytes_received: number, bytes_sent: number}}} Interface
  * @typedef {{status: string, started_at: string, processes: number, cpu: {usage: number}, memory: {usage: number, total: number},
  *   disk: Record<string, {usage: number, total: number}> | null, network: Record<string, Interface> | null,
- *   health?: {status: string, failure: string}, restarts?: {count: number, cause: string},
+ *   health?: {status: string, failure: string}, restarts?: {count: number, cause: string}, outage?: string,
  *   last_exit?: {code: number, at: string}}} ContainerState
  * @typedef {{name: string, created_at: string, expires_at: string, volumes?: {pool: string, name: string}[],
  *   expanded_devices?: Record<string, Config>}} Snapshot

@@ -87,6 +87,7 @@ function stateFacts(item) {
     Addresses: lines(addresses(state)),
     "Published at": html`<${PublishedAddresses} item=${item} />`,
     Member: memberLink(c.location),
+    "Down because": state?.outage,
     Health: health && html`${badge(health.status)} ${health.failure}`,
     Restarts: restarts && `${counted(restarts.count, "automatic restart")}: ${restarts.cause}`,
     "Last exit": exit && `code ${exit.code}, ${ago(exit.at)}`,

@@ -1,0 +1,209 @@
+package intent_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest"
+	"incusd/internal/clustertest/fixture"
+	"incusd/internal/state"
+)
+
+// A scene is a cluster of three, whose member m2 runs the container web.
+type scene struct {
+	*clustertest.Cluster
+	*fixture.ActionLog
+	t  *testing.T
+	id string
+}
+
+func withScene(t *testing.T, config api.ConfigMap, test func(s scene)) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c, log, create := fixture.NewClusterWithActionLog(t)
+		create("web", func(post *api.InstancesPost) { post.Config = config })
+		test(scene{c, log, t, fixture.InstanceRow(log.Server, "web").ID})
+	})
+}
+
+// outages returns the doctor's findings about containers that are down.
+func (s scene) outages() (all string) {
+	diagnosis, err := fixture.Diagnose(s.Servers()[0])
+	fixture.Must(s.t, err)
+	for _, f := range diagnosis.Findings {
+		if f.Code == "instance_down" && f.Severity == api.SeverityError {
+			all += f.Cause
+		}
+	}
+	return all
+}
+
+// requireOutage requires that the doctor and the state of an instance name a cause.
+func (s scene) requireOutage(name, cause string) {
+	s.t.Helper()
+	var now api.InstanceState
+	fixture.Must(s.t, s.Server.Do(s.Context(), "GET", "/1.0/instances/"+name+"/state", nil, &now))
+	if found := s.outages(); !strings.Contains(found, cause) || !strings.Contains(now.Outage, cause) {
+		s.t.Fatalf("the doctor reports %q and the state %q, want %q", found, now.Outage, cause)
+	}
+}
+
+func (s scene) requireNoOutage() {
+	s.t.Helper()
+	fixture.Must(s.t, fixture.CheckEqual(s.outages(), ""))
+}
+
+func (s scene) awaitRunning(names ...string) {
+	s.t.Helper()
+	s.EventuallyWithin(time.Minute, fmt.Sprint("m2 runs ", names), func() error { return fixture.CheckRunning(s.Server, names...) })
+}
+
+func (s scene) stayStopped() {
+	s.t.Helper()
+	s.Consistently(30*time.Second, "nothing runs", func() error { return fixture.CheckRunning(s.Server) })
+}
+
+func (s scene) restartDaemon() {
+	s.Server.Kill()
+	s.Server.MustStart()
+}
+
+func (s scene) boot() {
+	s.Server.PowerCut()
+	s.Server.MustStart()
+}
+
+// failReboot reboots the container from inside, and waits until its starts have failed.
+func (s scene) failReboot() {
+	s.SetFailure("start web", true)
+	s.Server.Containers.Halt(s.id, true)
+	fixture.RequireWarning(s.Cluster, state.WarnInstance, api.WarningNew)
+	s.requireOutage("web", "it does not want to")
+}
+
+func (s scene) evacuate() {
+	s.t.Helper()
+	fixture.Must(s.t, s.Server.Run(s.Context(), "POST", "/1.0/cluster/members/m2/state", map[string]string{"action": "evacuate"}))
+}
+
+func TestRebootWhoseStartFailsIsTriedAgainAtTheNextBoot(t *testing.T) {
+	withScene(t, nil, func(s scene) {
+		s.failReboot()
+		s.SetFailure("start web", false)
+		s.boot()
+		s.awaitRunning("web")
+		s.requireNoOutage()
+	})
+}
+
+func TestEvacuationStartsAContainerThatHasFailedToStart(t *testing.T) {
+	withScene(t, api.ConfigMap{"cluster.evacuate": "migrate"}, func(s scene) {
+		s.failReboot()
+		s.evacuate()
+		target := fixture.ServerNamed(s.Cluster, fixture.InstanceLocation(t, s.Server, "web"))
+		fixture.Must(t, fixture.CheckRunning(target, "web"))
+		s.requireNoOutage()
+	})
+}
+
+func TestEvacuationMovesAContainerThatStartsNowhere(t *testing.T) {
+	withScene(t, api.ConfigMap{"cluster.evacuate": "migrate"}, func(s scene) {
+		s.failReboot()
+		for _, host := range []string{"m1", "m3"} {
+			fixture.NewActionLog(fixture.ServerNamed(s.Cluster, host)).SetFailure("start web", true)
+		}
+		s.evacuate()
+		s.Advance(30 * time.Second)
+		s.requireOutage("web", "it does not want to")
+		if i := fixture.InstanceRow(s.Server, "web"); !i.Running || fixture.InstanceLocation(t, s.Server, "web") == "m2" {
+			t.Errorf("the row is %+v", i)
+		}
+	})
+}
+
+func TestRenameKeepsTheOutageUntilAStop(t *testing.T) {
+	withScene(t, nil, func(s scene) {
+		s.failReboot()
+		fixture.Must(t, s.Server.Run(s.Context(), "POST", "/1.0/instances/web", api.InstancePost{Name: "www"}))
+		s.requireOutage("www", "it does not want to")
+		s.MustPower(s.Cluster, "stop www")
+		s.requireNoOutage()
+	})
+}
+
+func TestCrashIsAnOutageAndAPowerOffIsNone(t *testing.T) {
+	withScene(t, nil, func(s scene) {
+		s.Server.Containers.Crash(s.id)
+		fixture.RequireWarning(s.Cluster, state.WarnCrashed, api.WarningNew)
+		s.restartDaemon()
+		s.stayStopped()
+		s.requireOutage("web", "it was killed")
+
+		s.MustPower(s.Cluster, "start web")
+		s.Server.Containers.Halt(s.id, false)
+		s.stayStopped()
+		s.requireNoOutage()
+	})
+}
+
+func TestStopThatHasTimedOutChangesNothing(t *testing.T) {
+	withScene(t, api.ConfigMap{"boot.autorestart": "true"}, func(s scene) {
+		s.SetFailure("stop web", true)
+		if s.Power(s.Cluster, "web", api.InstanceStatePut{Action: "stop", Timeout: new(2)}) == nil {
+			t.Fatal("the stop has succeeded")
+		}
+		s.Server.Containers.Crash(s.id)
+		s.awaitRunning("web")
+	})
+}
+
+func TestNewDaemonStartsNothingThatAUserOrTheGuestHasStopped(t *testing.T) {
+	withScene(t, api.ConfigMap{"boot.autostart": "true"}, func(s scene) {
+		s.MustPower(s.Cluster, "stop web")
+		s.restartDaemon()
+		s.stayStopped()
+		s.boot()
+		s.awaitRunning("web")
+
+		s.Advance(time.Second) // the start is reported
+		s.Server.Kill()
+		s.Server.Containers.Halt(s.id, false)
+		s.Server.MustStart()
+		s.stayStopped()
+		s.requireNoOutage()
+	})
+}
+
+func TestAutostartFalseEndsTheWishOnlyAtABoot(t *testing.T) {
+	withScene(t, api.ConfigMap{"boot.autostart": "false"}, func(s scene) {
+		s.Server.Kill()
+		s.Server.Containers.Halt(s.id, true)
+		s.Server.MustStart()
+		s.awaitRunning("web")
+		s.boot()
+		s.stayStopped()
+		s.requireNoOutage()
+	})
+}
+
+func TestFencedContainerIsAnOutageOnItsMember(t *testing.T) {
+	withScene(t, api.ConfigMap{state.ReplicationInterval: "1m", state.ReplicationFailover: "auto"}, func(s scene) {
+		s.EventuallyWithin(3*time.Minute, "it is protected", func() error {
+			r, _ := s.Server.View().Replication(s.id)
+			return fixture.CheckEqual(r.Protection.Armed, true)
+		})
+		s.Net.Isolate("m2", "m1", "m3")
+		s.Net.Isolate("m1", "m3")
+		s.EventuallyWithin(time.Minute, "it is fenced", func() error {
+			var now api.InstanceState
+			if err := s.Server.Do(s.Context(), "GET", "/1.0/instances/web/state", nil, &now); err != nil {
+				return err
+			}
+			return fixture.CheckEqual(strings.Contains(now.Outage, "fenced"), true)
+		})
+		s.Net.Heal()
+	})
+}
