@@ -30,7 +30,9 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	e.SharedVolumes = sharedVolumesOf(view.View)
 	e.Elections = electionsOf(view.View)
 	if r, ok := view.Rollout(); ok {
-		e.Rollout = findings.Rollout{Action: r.Action, Status: r.Status, Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held}
+		e.Rollout = findings.Rollout{
+			Action: r.Action, Status: string(r.Status), Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held,
+		}
 	}
 	slow := warnedSlow(view)
 	unknown := map[string][]string{}
@@ -59,7 +61,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		x := seen[m.ID]
 		row := findings.Member{
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID), Witness: m.Witness,
-			Offline: m.Offline, Maintenance: m.Maintenance, MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
+			Offline: m.Offline, Maintenance: string(m.Maintenance), MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
 			Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
 			MeshPort: m.MeshPeer().UDPPort(), MeshEndpoint: m.Config[state.MeshEndpoint],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,

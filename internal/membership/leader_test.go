@@ -374,13 +374,13 @@ func TestRolesAreSettledWhenThePlannerIsDone(t *testing.T) {
 	})
 }
 
-func (b *fixture) maintain(n int, from, to string) {
+func (b *fixture) maintain(n int, from, to state.MaintenanceState) {
 	b.t.Helper()
 	b.apply(state.KindMemberMaintenance, state.MemberMaintenance{ID: b.member(n).ID, From: from, To: to})
 }
 
 func TestMaintenanceThatWasCutOffIsEndedByTheLeader(t *testing.T) {
-	for _, tt := range []struct{ from, halfway, end string }{
+	for _, tt := range []struct{ from, halfway, end state.MaintenanceState }{
 		{"", state.MaintenanceEvacuating, state.MaintenanceEvacuated},
 		{state.MaintenanceEvacuated, state.MaintenanceRestoring, ""},
 	} {

@@ -70,7 +70,7 @@ func unfinished(err error) error {
 	return api.AsError(err).WithHint("it has started, and the leader completes it within about a minute; see incus cluster list")
 }
 
-func (s *Admissions) maintain(ctx context.Context, id, from, to string, requestor *api.EventRequestor) error {
+func (s *Admissions) maintain(ctx context.Context, id string, from, to state.MaintenanceState, requestor *api.EventRequestor) error {
 	return s.env.Propose(ctx, state.KindMemberMaintenance, state.MemberMaintenance{ID: id, From: from, To: to}, requestor)
 }
 
@@ -127,7 +127,7 @@ type maintenanceWatch struct {
 
 // unfinishedState is an unfinished state of maintenance, and since when the leader has seen it.
 type unfinishedState struct {
-	state string
+	state state.MaintenanceState
 	since time.Time
 }
 
@@ -173,8 +173,10 @@ func (t *term) maintenanceDue(view *raftstore.View, p *maintenanceWatch) []state
 
 // overdue reports whether m has been evacuating or restoring for longer than limit, so that the member that worked on
 // it must be gone. to is the state in which m then ends. Moving instances has no limit: the member resumes that itself.
-func (p *maintenanceWatch) overdue(m *state.Member, limit time.Duration) (to string, overdue bool) {
-	ends := map[string]string{state.MaintenanceEvacuating: state.MaintenanceEvacuated, state.MaintenanceRestoring: ""}
+func (p *maintenanceWatch) overdue(m *state.Member, limit time.Duration) (to state.MaintenanceState, overdue bool) {
+	ends := map[state.MaintenanceState]state.MaintenanceState{
+		state.MaintenanceEvacuating: state.MaintenanceEvacuated, state.MaintenanceRestoring: "",
+	}
 	to, on := ends[m.Maintenance]
 	if !on || m.IsMovingInstances() {
 		delete(p.unfinished, m.ID)

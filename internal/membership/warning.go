@@ -216,7 +216,7 @@ func Warning(view *raftstore.View, id string) (api.Warning, error) {
 
 func warningOf(view *raftstore.View, w *state.Warning) api.Warning {
 	out := api.Warning{
-		WarningPut: api.WarningPut{Status: w.Status}, UUID: w.UUID, Project: w.Project, Type: w.Type, Count: w.Count,
+		WarningPut: api.WarningPut{Status: string(w.Status)}, UUID: w.UUID, Project: w.Project, Type: w.Type, Count: w.Count,
 		FirstSeenAt: w.FirstSeen, LastSeenAt: w.LastSeen, LastMessage: w.Message, Severity: w.Severity,
 	}
 	if m, ok := view.Member(w.Member); ok {
@@ -262,7 +262,7 @@ func (s *Admissions) SetWarning(ctx context.Context, id, status string, requesto
 		return api.Errorf(api.NotAuthorized, `Status may only be set to "acknowledge" or "new"`).
 			WithHint("a warning is resolved automatically when its cause is fixed; until then, acknowledge it")
 	}
-	return s.env.Propose(ctx, state.KindWarningStatus, state.WarningStatus{UUID: id, Status: status}, requestor)
+	return s.env.Propose(ctx, state.KindWarningStatus, state.WarningStatus{UUID: id, Status: state.WarningState(status)}, requestor)
 }
 
 // DeleteWarning deletes a warning. If its cause lasts, the warning comes back. It fails with NotFound.

@@ -218,7 +218,7 @@ func TestWarningsAreSetByTheirStatus(t *testing.T) {
 		err := s.SetWarning(t.Context(), test.id, test.status, nil)
 		if test.want != "" {
 			requireReason(t, err, test.want)
-		} else if w, ok := b.tables.View().Warning(test.id); err != nil || !ok || w.Status != test.status {
+		} else if w, ok := b.tables.View().Warning(test.id); err != nil || !ok || string(w.Status) != test.status {
 			t.Errorf("%s: %v", test.status, err)
 		}
 	}
@@ -238,7 +238,7 @@ func TestAcknowledgedWarningIsNewAgainForAnotherCause(t *testing.T) {
 			b.apply(state.KindWarningReport, report)
 		}
 		w := b.tables.View().Warnings()[0]
-		if w.Status != step.status {
+		if string(w.Status) != step.status {
 			t.Errorf("%s: the warning is %s", step.message, w.Status)
 		}
 		b.apply(state.KindWarningStatus, state.WarningStatus{UUID: w.UUID, Status: api.WarningAcknowledged})

@@ -32,7 +32,10 @@ func TestMembersShowMaintenance(t *testing.T) {
 	b := newFixture(t)
 	b.join(2)
 	b.apply(state.KindMemberLiveness, state.MemberLiveness{Changes: []state.LivenessChange{{ID: "id-2", Offline: true, Since: time.Now()}}})
-	for _, step := range []struct{ from, to, status string }{
+	for _, step := range []struct {
+		from, to state.MaintenanceState
+		status   string
+	}{
 		{"", state.MaintenanceEvacuating, "Evacuating"},
 		{state.MaintenanceEvacuating, state.MaintenanceEvacuated, "Evacuated"},
 		{state.MaintenanceEvacuated, state.MaintenanceRestoring, "Restoring"},

@@ -13,22 +13,25 @@ import (
 	"incusd/internal/collect"
 )
 
+// A DivergedPhase is the phase of a DivergedCopy.
+type DivergedPhase string
+
 // Phases of a DivergedCopy. Its member ends each but DivergedKept with "diverged.settle".
 const (
 	// DivergedPending: the member has yet to stop the container, and to rename its volumes.
-	DivergedPending = "pending"
+	DivergedPending DivergedPhase = "pending"
 	// DivergedKept: the volumes wait for a user's decision.
-	DivergedKept = "kept"
+	DivergedKept DivergedPhase = "kept"
 	// DivergedRecovering: the volumes belong to a new instance, and the member has yet to record them.
-	DivergedRecovering = "recovering"
+	DivergedRecovering DivergedPhase = "recovering"
 	// DivergedDiscarding: the member deletes the volumes.
-	DivergedDiscarding = "discarding"
+	DivergedDiscarding DivergedPhase = "discarding"
 	// DivergedUndone: the member's takeover was undone, and it removes the volumes that it has made of the replica.
 	// They have no writes of their own, and no user sees the row. Command version 4 introduced it.
-	DivergedUndone = "undone"
+	DivergedUndone DivergedPhase = "undone"
 	// DivergedCopying: the member copies its replica, and no user sees the row. "diverged.complete" makes the copy kept, whereas
 	// "diverged.settle" discards it. Command version 6 introduced it.
-	DivergedCopying = "copying"
+	DivergedCopying DivergedPhase = "copying"
 )
 
 // A DivergedCopy is what the former owner of a promoted instance has of it, including the writes that were never replicated.
@@ -36,9 +39,9 @@ const (
 // It is kept until a user recovers or discards it, even if the instance is deleted.
 type DivergedCopy struct {
 	// ID is also that of the renamed root volume, and of the instance that a recovery creates.
-	ID     string `json:"id"`
-	Member string `json:"member"`
-	Phase  string `json:"phase"`
+	ID     string        `json:"id"`
+	Member string        `json:"member"`
+	Phase  DivergedPhase `json:"phase"`
 	// Cause is that of an api.DivergedCopy, and empty for a takeover. Checkpoint identifies the round that a restore has kept.
 	// Command version 6 introduced both.
 	Cause      string `json:"cause,omitempty"`
@@ -181,8 +184,8 @@ var divergedCommands = []command{
 
 // DivergedSettle is the body of "diverged.settle": the member has completed a phase. The command is idempotent.
 type DivergedSettle struct {
-	ID    string `json:"id"`
-	Phase string `json:"phase"`
+	ID    string        `json:"id"`
+	Phase DivergedPhase `json:"phase"`
 }
 
 func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
@@ -204,7 +207,7 @@ func applyDivergedSettle(tx *transaction, b *DivergedSettle) (any, error) {
 }
 
 // endDiverged moves a kept copy into a final phase.
-func (tx *transaction) endDiverged(id, phase string) (*DivergedCopy, error) {
+func (tx *transaction) endDiverged(id string, phase DivergedPhase) (*DivergedCopy, error) {
 	view := tx.view()
 	d, ok := view.DivergedCopy(id)
 	switch {

@@ -22,12 +22,15 @@ const (
 	EntityVolume  = "storage-volume"
 )
 
+// An EntityStatus is the status of an entity on one member.
+type EntityStatus string
+
 // These are the statuses of an entity on one member, as the protocol names them.
 const (
-	EntityPending     = "Pending"
-	EntityCreated     = "Created"
-	EntityErrored     = "Errored"
-	EntityUnavailable = "Unavailable"
+	EntityPending     EntityStatus = "Pending"
+	EntityCreated     EntityStatus = "Created"
+	EntityErrored     EntityStatus = "Errored"
+	EntityUnavailable EntityStatus = "Unavailable"
 )
 
 // An Entity is a resource that members create on their hosts: a storage pool, a network or a storage volume. The row
@@ -77,7 +80,7 @@ const Description = "description"
 type EntityMember struct {
 	// Config holds the keys that are specific to the member.
 	Config map[string]string `json:"config,omitempty"`
-	Status string            `json:"status"`
+	Status EntityStatus      `json:"status"`
 	// Reason says why it is EntityErrored or EntityUnavailable.
 	Reason string `json:"reason,omitempty"`
 	// Revision is the revision that Status refers to. If it is below Entity.Revision, the member must reconcile.

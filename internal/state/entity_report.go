@@ -17,10 +17,10 @@ var entityReportCommands = []command{declare(KindEntityReport, featureBase, appl
 // effect if the entity or the member's part is gone. A report about an older revision than the row's is recorded with
 // its revision, unless the member has reported a newer one or the row is being deleted.
 type EntityReport struct {
-	ID       string `json:"id"`
-	MemberID string `json:"member_id"`
-	Revision uint64 `json:"revision"`
-	Status   string `json:"status"`
+	ID       string       `json:"id"`
+	MemberID string       `json:"member_id"`
+	Revision uint64       `json:"revision"`
+	Status   EntityStatus `json:"status"`
 	// Reason is truncated to MaxReason bytes.
 	Reason string `json:"reason,omitempty"`
 	// Config, if not nil, has member-specific keys that the member has chosen, and sets them.
@@ -61,7 +61,7 @@ func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {
 	if _, refused := e.RolledBack(b.Revision); refused && b.Status == EntityErrored && b.Revision < e.Revision {
 		return nil, nil // the change was taken back because of another member, and this one has nothing to undo
 	}
-	if !slices.Contains([]string{EntityPending, EntityCreated, EntityErrored, EntityUnavailable}, b.Status) {
+	if !slices.Contains([]EntityStatus{EntityPending, EntityCreated, EntityErrored, EntityUnavailable}, b.Status) {
 		return nil, badRequest("%.80q is no status of an entity", b.Status)
 	}
 	if b.Gone && !e.Deleting {

@@ -147,7 +147,8 @@ func TestOnlyAnUnavailablePoolIsRecordedAsFailed(t *testing.T) {
 	w.must(KindEntityCreate, EntityCreate{ID: "pool", Kind: EntityPool, Name: "local", Type: "dir", MemberID: "id1"})
 	w.must(KindEntityCreate, EntityCreate{ID: "net", Kind: EntityNetwork, Project: "default", Name: "br0", Type: "bridge", MemberID: "id1"})
 	for _, c := range []struct {
-		id, status   string
+		id           string
+		status       EntityStatus
 		failed, want bool
 	}{
 		{"pool", EntityUnavailable, true, true},

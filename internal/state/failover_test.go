@@ -176,7 +176,7 @@ func TestInterimRoundKeepsTheNextHolderAndItsFailure(t *testing.T) {
 
 func TestPhaseFollowsATakeover(t *testing.T) {
 	w := armed(t)
-	takeover := func(step string) func() {
+	takeover := func(step TakeoverStep) func() {
 		return func() {
 			w.must(KindReplicaTakeover, ReplicaTakeover{Instance: "i1", Generation: w.instance("i1").Generation, Step: step})
 		}

@@ -14,15 +14,18 @@ import (
 	"incusd/internal/collect"
 )
 
+// An InstancePhase says whether an instance is being created, complete, or being deleted.
+type InstancePhase string
+
 // Phases of an instance. Release 0.2.0 deletes an instance in any other phase, so a new phase needs a new command
 // version; prefer a PendingOperation.
 const (
 	// InstanceCreating: its owner is creating the root volume. If that is interrupted, the instance is deleted.
-	InstanceCreating = "creating"
+	InstanceCreating InstancePhase = "creating"
 	// InstanceCreated: the instance is complete.
-	InstanceCreated = "made"
+	InstanceCreated InstancePhase = "made"
 	// InstanceDeleting: its owner is removing it. The name is already free.
-	InstanceDeleting = "deleting"
+	InstanceDeleting InstancePhase = "deleting"
 )
 
 // Keys in which an instance's owner reports the observed state.
@@ -45,8 +48,8 @@ type Instance struct {
 	// MemberID is the owner: the only member that may run or change the instance.
 	MemberID string `json:"member_id"`
 	// Generation advances with every change of the owner, and with InstancePower.Supersede. Command version 3 introduced it.
-	Generation uint64 `json:"generation,omitempty"`
-	Phase      string `json:"phase"`
+	Generation uint64        `json:"generation,omitempty"`
+	Phase      InstancePhase `json:"phase"`
 	// Running is the desired power state. It is set before the container starts, and cleared after it has stopped.
 	Running bool `json:"running,omitempty"`
 	// StartedWith has the lastingKeys of the last start, while Running is set. Command version 6 introduced it.

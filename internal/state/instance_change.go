@@ -191,7 +191,7 @@ func (tx *readTx) createdInstance(id string) (*Instance, error) {
 	case i.Phase == InstanceCreating:
 		return nil, errInstanceBusy("create").WithHint("try again when it is made")
 	case i.Phase != InstanceCreated:
-		return nil, ErrInstanceBusy(i.Phase)
+		return nil, ErrInstanceBusy(string(i.Phase))
 	}
 	return i, nil
 }
@@ -325,7 +325,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 		return tx.instanceResult(i), nil
 	case InstanceCreating, InstanceCreated:
 	default:
-		return nil, ErrInstanceBusy(i.Phase)
+		return nil, ErrInstanceBusy(string(i.Phase))
 	}
 	if i.Running {
 		return nil, api.Errorf(api.BadRequest, "Instance is running").WithHint("stop it first: incus stop %s", i.Name)

@@ -16,16 +16,19 @@ var instanceImageUpdateCommands = []command{
 		requireProject(func(tx *readTx, b *InstanceImageUpdate) string { return tx.projectOfInstance(b.ID) })),
 }
 
+// An UpdateStep is one step of the update of an instance to a new image.
+type UpdateStep string
+
 // Steps of InstanceImageUpdate.
 const (
 	// UpdateBegin records the new root volume as that of a rebuild, which the owner deletes unless UpdateSwitch follows.
-	UpdateBegin = "begin"
+	UpdateBegin UpdateStep = "begin"
 	// UpdateSwitch makes it the root volume, and begins OperationImageUpdate. The owner must have stopped the container.
-	UpdateSwitch = "switch"
+	UpdateSwitch UpdateStep = "switch"
 	// UpdateCommit gives up the former root volume.
-	UpdateCommit = "commit"
+	UpdateCommit UpdateStep = "commit"
 	// UpdateRollBack returns to the former root volume. The owner must have stopped the container.
-	UpdateRollBack = "roll-back"
+	UpdateRollBack UpdateStep = "roll-back"
 )
 
 // UpdateFailureKey says why the last update was rolled back. It raises a warning.
@@ -34,9 +37,9 @@ const UpdateFailureKey = "volatile.last_state.update_failure"
 // InstanceImageUpdate is the body of "instance.image-update": one step of giving an application container a new root volume on
 // trial. No step changes the desired power state. The last two leave a final rebuild, which deletes the unused volume.
 type InstanceImageUpdate struct {
-	ID         string `json:"id"`
-	Generation uint64 `json:"generation,omitempty"`
-	Step       string `json:"step"`
+	ID         string     `json:"id"`
+	Generation uint64     `json:"generation,omitempty"`
+	Step       UpdateStep `json:"step"`
 	// Root is the ID of the new root volume, in every step.
 	Root string `json:"root"`
 	// Image and Config are as in InstanceRebuild, and Snapshot is as in FormerRoot. They belong to UpdateSwitch.

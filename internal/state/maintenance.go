@@ -4,11 +4,14 @@ import (
 	"incusd/api"
 )
 
+// A MaintenanceState is the progress of an evacuation or a restoration. It is empty for a member in service.
+type MaintenanceState string
+
 // Maintenance states.
 const (
-	MaintenanceEvacuating = "evacuating"
-	MaintenanceEvacuated  = "evacuated"
-	MaintenanceRestoring  = "restoring"
+	MaintenanceEvacuating MaintenanceState = "evacuating"
+	MaintenanceEvacuated  MaintenanceState = "evacuated"
+	MaintenanceRestoring  MaintenanceState = "restoring"
 )
 
 // The modes in which a member moves instances during its evacuation or restoration. Command version 3 introduced them.
@@ -37,7 +40,7 @@ func (m *Member) AcceptsInstances() bool {
 }
 
 // A transition is a change of the maintenance state.
-type transition struct{ from, to string }
+type transition struct{ from, to MaintenanceState }
 
 // transitions holds the allowed transitions with their lifecycle events, if any.
 var transitions = map[transition]string{
@@ -86,9 +89,9 @@ func applyMemberStopping(tx *transaction, b *MemberStopping) (any, error) {
 // which finishes abandoned operations, may report it. The command is rejected with MemberNotFound if there is no such
 // member.
 type MemberMaintenance struct {
-	ID   string `json:"id"`
-	From string `json:"from,omitempty"`
-	To   string `json:"to,omitempty"`
+	ID   string           `json:"id"`
+	From MaintenanceState `json:"from,omitempty"`
+	To   MaintenanceState `json:"to,omitempty"`
 	// Heal takes a member that is offline directly from no maintenance to evacuated.
 	Heal bool `json:"heal,omitempty"`
 	// Mode is stop or force-stop, which is how the evacuation stops all instances, or ModeAuto or ModeMigrate. If it is
@@ -146,13 +149,13 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 }
 
 // hasBegun reports whether the evacuation or restoration that begins with the state to is in progress or done.
-func hasBegun(now, to string) bool {
-	done := map[string]string{MaintenanceEvacuating: MaintenanceEvacuated, MaintenanceRestoring: ""}
+func hasBegun(now, to MaintenanceState) bool {
+	done := map[MaintenanceState]MaintenanceState{MaintenanceEvacuating: MaintenanceEvacuated, MaintenanceRestoring: ""}
 	return now == to || now == done[to]
 }
 
 // MaintenanceConflict returns the error for an invalid transition. It names the current state of m.
-func MaintenanceConflict(m *Member, to string) error {
+func MaintenanceConflict(m *Member, to MaintenanceState) error {
 	text := "Cluster member is already in requested state"
 	switch {
 	case m.Maintenance == to:

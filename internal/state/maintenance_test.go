@@ -11,7 +11,7 @@ import (
 func TestMemberMaintenanceTruthTable(t *testing.T) {
 	const evacuating, evacuated, restoring = MaintenanceEvacuating, MaintenanceEvacuated, MaintenanceRestoring
 	tests := []struct {
-		is, from, to string
+		is, from, to MaintenanceState
 		heal, stays  bool // stays: it is accepted, and the member is what it was
 		want         api.Reason
 		says, event  string
@@ -49,7 +49,7 @@ func TestMemberMaintenanceTruthTable(t *testing.T) {
 		{is: "", from: "", to: evacuating, heal: true, want: api.BadRequest, says: `a member does not go from maintenance "" to "evacuating"`},
 	}
 	for _, tt := range tests {
-		t.Run(tt.is+":"+tt.from+"-"+tt.to, func(t *testing.T) {
+		t.Run(string(tt.is+":"+tt.from+"-"+tt.to), func(t *testing.T) {
 			w := newCluster(t)
 			w.join("id2", "node2", "fp2")
 			w.must(KindMemberLiveness, MemberLiveness{Changes: []LivenessChange{{ID: "id2", Offline: true, Since: w.now}}})
@@ -102,9 +102,9 @@ func TestSecondEvacuationIsRefusedWhileAMemberIsOld(t *testing.T) {
 }
 
 // maintain brings a member into a state of maintenance, by allowed changes.
-func (w *world) maintain(id, state string) {
+func (w *world) maintain(id string, state MaintenanceState) {
 	w.t.Helper()
-	path := []string{"", MaintenanceEvacuating, MaintenanceEvacuated, MaintenanceRestoring}
+	path := []MaintenanceState{"", MaintenanceEvacuating, MaintenanceEvacuated, MaintenanceRestoring}
 	for i := 0; path[i] != state; i++ {
 		w.must(KindMemberMaintenance, MemberMaintenance{ID: id, From: path[i], To: path[i+1]})
 	}

@@ -22,12 +22,15 @@ const (
 	DefaultFailureDomain = "default"
 )
 
+// A MemberState says whether a member has finished joining.
+type MemberState string
+
 // States of a member.
 const (
 	// MemberActive is a full member.
-	MemberActive = "active"
+	MemberActive MemberState = "active"
 	// MemberJoining is a member that was admitted and has not finished joining. It is never shown.
-	MemberJoining = "joining"
+	MemberJoining MemberState = "joining"
 )
 
 // Database roles that the planner assigns. Raft's configuration follows them.
@@ -60,8 +63,8 @@ type Member struct {
 	Endorsements []Endorsement `json:"endorsements,omitempty"`
 	Architecture string        `json:"architecture"`
 	// CommandVersion is the newest that this member can apply.
-	CommandVersion int    `json:"command_version"`
-	State          string `json:"state"`
+	CommandVersion int         `json:"command_version"`
+	State          MemberState `json:"state"`
 	// Token is the hash of the token that admitted it; empty for the first member.
 	Token string `json:"token,omitempty"`
 	// Replacing is the ID of the member that a joining one replaces. The joining one may then have that member's name
@@ -85,10 +88,9 @@ type Member struct {
 	Description   string            `json:"description"`
 	Config        map[string]string `json:"config,omitempty"`
 	Groups        []string          `json:"groups"`
-	// Maintenance is empty, MaintenanceEvacuating, MaintenanceEvacuated or MaintenanceRestoring. MaintenanceSince is
-	// when that began.
-	Maintenance      string    `json:"maintenance,omitempty"`
-	MaintenanceSince time.Time `json:"maintenance_since,omitzero"`
+	// MaintenanceSince is when the member entered its state of Maintenance.
+	Maintenance      MaintenanceState `json:"maintenance,omitempty"`
+	MaintenanceSince time.Time        `json:"maintenance_since,omitzero"`
 	// MaintenanceMode is MemberMaintenance.Mode of the evacuation.
 	MaintenanceMode string `json:"maintenance_mode,omitempty"`
 	// Stopping is set by a member that is about to stop, and unset at its next start. Another member that can do so
@@ -152,7 +154,7 @@ func activeMember(txn *memdb.Txn, id string) (*Member, bool) {
 }
 
 // membersIn returns the members in that state, by number.
-func membersIn(txn *memdb.Txn, state string) []*Member {
+func membersIn(txn *memdb.Txn, state MemberState) []*Member {
 	return slices.DeleteFunc(memberTable.list(txn, "number"), func(m *Member) bool { return m.State != state })
 }
 

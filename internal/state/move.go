@@ -10,6 +10,9 @@ import (
 	"incusd/internal/collect"
 )
 
+// A MovePhase says which member owns the subject of a Move, and which has data to delete.
+type MovePhase string
+
 // Phases of a Move.
 //
 //	copying --switch--> starting --finish--> done
@@ -17,13 +20,13 @@ import (
 //	   \--abort--> aborted <--abort, by the target-- starting
 const (
 	// MoveCopying: the source owns the subject, and the target receives its data. Any member may abort.
-	MoveCopying = "copying"
+	MoveCopying MovePhase = "copying"
 	// MoveStarting: the target owns the instance, and is starting it. The source keeps its data. Only the target may abort.
-	MoveStarting = "starting"
+	MoveStarting MovePhase = "starting"
 	// MoveDone: the source deletes its data.
-	MoveDone = "done"
+	MoveDone MovePhase = "done"
 	// MoveAborted: the source owns the subject, and the target deletes what it has received.
-	MoveAborted = "aborted"
+	MoveAborted MovePhase = "aborted"
 )
 
 // A Move relocates an instance with its custom volumes, or a single custom volume. The row exists before any data is
@@ -33,9 +36,9 @@ type Move struct {
 	// ID is a UUID.
 	ID string `json:"id"`
 	// Source and Target are member IDs. They are equal for a move between pools or projects.
-	Source string `json:"source"`
-	Target string `json:"target"`
-	Phase  string `json:"phase"`
+	Source string    `json:"source"`
+	Target string    `json:"target"`
+	Phase  MovePhase `json:"phase"`
 	// Volumes has the root volume of an instance first.
 	Volumes []MovedVolume `json:"volumes"`
 	// Change has the new settings of an instance; nil for the move of a volume.

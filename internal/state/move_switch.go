@@ -288,7 +288,7 @@ func (tx *readTx) withReversal(m *Move) *Move {
 }
 
 // endMove records the outcome of a move, and frees its instance.
-func (tx *transaction) endMove(m *Move, phase, failure string) {
+func (tx *transaction) endMove(m *Move, phase MovePhase, failure string) {
 	if i, ok := instanceTable.get(tx.Txn, primary, m.Subject()); ok {
 		i = i.Clone()
 		i.Pending = PendingOperation{}

@@ -51,7 +51,7 @@ func withSettings(config map[string]string, settings []string) map[string]string
 	return config
 }
 
-func (w *world) reportBridge(status string) {
+func (w *world) reportBridge(status EntityStatus) {
 	e, _ := w.s.View().Entity("br0")
 	for _, id := range e.memberIDs() {
 		w.must(KindEntityReport, EntityReport{ID: e.ID, MemberID: id, Revision: e.Revision, Status: status})

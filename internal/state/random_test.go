@@ -114,8 +114,9 @@ func (c *chaos) draw(v *View) (string, any) {
 		if c.pick(3) == 0 {
 			return KindMemberStopping, MemberStopping{ID: c.id(), Stopping: c.pick(2) == 0}
 		}
-		states := []string{"", MaintenanceEvacuating, MaintenanceEvacuated, MaintenanceRestoring}
-		return KindMemberMaintenance, MemberMaintenance{ID: c.id(), From: c.one(states...), To: c.one(states...), Heal: c.pick(4) == 0}
+		states := []MaintenanceState{"", MaintenanceEvacuating, MaintenanceEvacuated, MaintenanceRestoring}
+		one := func() MaintenanceState { return states[c.pick(len(states))] }
+		return KindMemberMaintenance, MemberMaintenance{ID: c.id(), From: one(), To: one(), Heal: c.pick(4) == 0}
 	case 16:
 		if c.pick(2) == 0 {
 			return KindMemberLiveness, MemberLiveness{Changes: []LivenessChange{{ID: c.id(), Offline: c.pick(2) == 0, Since: c.now, Reason: "r"}}}
@@ -182,7 +183,7 @@ func (c *chaos) drawWarning(v *View) (string, any) {
 	uuid := fmt.Sprintf("w%d", c.pick(8))
 	switch c.pick(5) {
 	case 0:
-		return KindWarningStatus, WarningStatus{UUID: uuid, Status: c.one(api.WarningNew, api.WarningAcknowledged, api.WarningResolved)}
+		return KindWarningStatus, WarningStatus{UUID: uuid, Status: WarningState(c.one(api.WarningNew, api.WarningAcknowledged, api.WarningResolved))}
 	case 1:
 		return KindWarningDelete, WarningDelete{UUID: uuid}
 	}

@@ -30,16 +30,19 @@ type Takeover struct {
 	Failure  string `json:"failure,omitempty"`
 }
 
+// A TakeoverStep is one step between the promotion of a replica and its outcome.
+type TakeoverStep string
+
 // Steps of a ReplicaTakeover.
 const (
 	// TakeoverStarting precedes a start, and TakeoverFailed follows one in which the container has not run. The new owner
 	// proposes both.
-	TakeoverStarting = "starting"
-	TakeoverFailed   = "failed"
+	TakeoverStarting TakeoverStep = "starting"
+	TakeoverFailed   TakeoverStep = "failed"
 	// TakeoverUndo returns the instance. The former owner proposes it when it has killed its container and found its volumes.
-	TakeoverUndo = "undo"
+	TakeoverUndo TakeoverStep = "undo"
 	// TakeoverKeep makes the promotion final.
-	TakeoverKeep = "keep"
+	TakeoverKeep TakeoverStep = "keep"
 )
 
 const KindReplicaTakeover = "replica.takeover"
@@ -50,10 +53,10 @@ var replicationUndoCommands = []command{declare(KindReplicaTakeover, FeatureTake
 // the instance has another generation or, for TakeoverUndo, if the takeover is starting or final. Other steps of a final
 // takeover are ignored.
 type ReplicaTakeover struct {
-	Instance   string `json:"instance"`
-	Generation uint64 `json:"generation"`
-	Step       string `json:"step"`
-	Failure    string `json:"failure,omitempty"`
+	Instance   string       `json:"instance"`
+	Generation uint64       `json:"generation"`
+	Step       TakeoverStep `json:"step"`
+	Failure    string       `json:"failure,omitempty"`
 }
 
 func applyReplicaTakeover(tx *transaction, b *ReplicaTakeover) (any, error) {

@@ -15,13 +15,18 @@ const RebootSchedule = "cluster.reboot_schedule"
 // MaxHookOutput bounds the output of a hook that a rollout keeps, in bytes.
 const MaxHookOutput = 2048
 
+// A RolloutStatus is api.RolloutRunning, or another of the statuses beside it.
+type RolloutStatus string
+
+// A RolloutStep is one of api's RolloutStep constants.
+type RolloutStep string
+
 // A Rollout reboots or upgrades members, one at a time. There is one row, which the next rollout replaces.
 type Rollout struct {
 	RolloutOrder
-	// Status is one of api's Rollout statuses.
-	Status    string    `json:"status"`
-	StartedAt time.Time `json:"started_at"`
-	EndedAt   time.Time `json:"ended_at,omitzero"`
+	Status    RolloutStatus `json:"status"`
+	StartedAt time.Time     `json:"started_at"`
+	EndedAt   time.Time     `json:"ended_at,omitzero"`
 	// Held prevents "cluster.upgrade". It is set when an upgrade starts, and passes to later rollouts until it is released.
 	Held bool `json:"held,omitempty"`
 	// Probation has the members whose installation has begun, by ID, each with the time of that or of its last return during the
@@ -30,8 +35,8 @@ type Rollout struct {
 
 	Turns []RolloutTurn `json:"turns,omitempty"`
 	// Current is the index of the turn in progress. It is len(Turns) during the last gate.
-	Current int    `json:"current"`
-	Step    string `json:"step,omitempty"`
+	Current int         `json:"current"`
+	Step    RolloutStep `json:"step,omitempty"`
 	// Attempt numbers the steps and their repetitions after a failure. It invalidates older reports, and a member runs at most one
 	// hook for each number.
 	Attempt uint64 `json:"attempt"`

@@ -118,7 +118,7 @@ func (tx *transaction) followPower(i *Instance, event string) {
 
 // followMaintenance records whether the rollout restores a member that has just left the maintenance state from. It does if the
 // cluster has evacuated the member before the end of its turn: for the rollout, by healing, or at a shutdown.
-func (tx *transaction) followMaintenance(m *Member, from string) {
+func (tx *transaction) followMaintenance(m *Member, from MaintenanceState) {
 	r, ok := rolloutOf(tx.Txn)
 	if !ok || !r.IsActive() || from != "" {
 		return

@@ -121,7 +121,7 @@ func (t *RolloutTurn) record(b *RolloutReport) {
 
 // The functions below change a copy of the row, which their caller stores.
 
-func (r *Rollout) beginStep(step string) {
+func (r *Rollout) beginStep(step RolloutStep) {
 	r.Step, r.Waiting = step, ""
 	r.Attempt++
 }
@@ -139,7 +139,7 @@ func (tx *transaction) beginTurn(r *Rollout, index int) {
 }
 
 // rolloutSteps has the steps of each action, without the restoration.
-var rolloutSteps = map[string][]string{
+var rolloutSteps = map[string][]RolloutStep{
 	api.RolloutReboot: {
 		api.RolloutStepGate, api.RolloutStepEvacuate, api.RolloutStepReplicas, api.RolloutStepBeforeReboot, api.RolloutStepReboot,
 	},
@@ -201,11 +201,11 @@ func (tx *transaction) endTurn(r *Rollout, outcome string) {
 	}
 }
 
-func (tx *transaction) endRollout(r *Rollout, status string) {
+func (tx *transaction) endRollout(r *Rollout, status RolloutStatus) {
 	r.Status, r.EndedAt = status, tx.now
 	r.Step, r.Waiting, r.Expected, r.Exited = "", "", nil, nil
 	r.Ending, r.Abrupt = false, false
-	tx.emitRollout(r, status)
+	tx.emitRollout(r, string(status))
 }
 
 func (tx *transaction) resumeRollout(r *Rollout) {

@@ -91,7 +91,7 @@ func (w *world) byCluster(kind string, body any) {
 
 // summary returns the status, the member and step in progress, the flags that are set, and the outcomes of the turns that have ended.
 func (r *Rollout) summary() string {
-	words := []string{r.Status, r.Turn().Member, r.Step}
+	words := []string{string(r.Status), r.Turn().Member, string(r.Step)}
 	flags := map[string]bool{"failure": r.Failure != "", "ending": r.Ending, "abrupt": r.Abrupt, "held": r.Held}
 	for _, name := range slices.Sorted(maps.Keys(flags)) {
 		if flags[name] {

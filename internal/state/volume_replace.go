@@ -9,14 +9,17 @@ import (
 	"incusd/api"
 )
 
+// A ReplacementPhase says how far the content of a volume has been replaced.
+type ReplacementPhase string
+
 // Phases of a VolumeReplacement.
 const (
 	// ReplacementFilling: the new content is being written to the spare volume.
-	ReplacementFilling = "filling"
+	ReplacementFilling ReplacementPhase = "filling"
 	// ReplacementSwitched: the instance has its new root volume, and the member must swap the volume with the spare one.
-	ReplacementSwitched = "switched"
+	ReplacementSwitched ReplacementPhase = "switched"
 	// ReplacementDecided: the volume has its final content, old or new. The member must delete the other one.
-	ReplacementDecided = "decided"
+	ReplacementDecided ReplacementPhase = "decided"
 )
 
 // A VolumeReplacement is a custom volume's part in an InstanceRestore. A custom volume is found by its name, so the command that
@@ -25,8 +28,8 @@ const (
 type VolumeReplacement struct {
 	Instance string `json:"instance"`
 	// Spare is the name of the volume with the new content, in the same pool and project. It has no row.
-	Spare string `json:"spare"`
-	Phase string `json:"phase"`
+	Spare string           `json:"spare"`
+	Phase ReplacementPhase `json:"phase"`
 }
 
 func (r VolumeReplacement) isOpen() bool { return r.Phase != "" && r.Phase != ReplacementDecided }

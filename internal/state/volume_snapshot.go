@@ -13,14 +13,17 @@ import (
 	"incusd/api"
 )
 
+// A SnapshotPhase says whether a snapshot is being created, complete, or being deleted.
+type SnapshotPhase string
+
 // Phases of a Snapshot.
 const (
 	// SnapshotCreating: the parent's member is writing the data. The name is taken, but clients do not see the snapshot.
-	SnapshotCreating = "creating"
+	SnapshotCreating SnapshotPhase = "creating"
 	// SnapshotCreated: the snapshot is complete, or becomes so together with its parent.
-	SnapshotCreated = "created"
+	SnapshotCreated SnapshotPhase = "created"
 	// SnapshotDeleting: the parent's member is removing the data. The name is already free.
-	SnapshotDeleting = "deleting"
+	SnapshotDeleting SnapshotPhase = "deleting"
 )
 
 // A Snapshot is the row of a read-only copy of an instance or a custom volume. It belongs to the member of its parent, and
@@ -29,11 +32,11 @@ type Snapshot struct {
 	// ID is a UUID that names the snapshot's volume.
 	ID string `json:"id"`
 	// Parent is the ID of the instance or volume. Project and Pool are the parent's.
-	Parent  string `json:"parent"`
-	Project string `json:"project"`
-	Pool    string `json:"pool"`
-	Name    string `json:"name"`
-	Phase   string `json:"phase"`
+	Parent  string        `json:"parent"`
+	Project string        `json:"project"`
+	Pool    string        `json:"pool"`
+	Name    string        `json:"name"`
+	Phase   SnapshotPhase `json:"phase"`
 	// Description and Config are those that the parent had.
 	Description string            `json:"description,omitempty"`
 	Config      map[string]string `json:"config,omitempty"`

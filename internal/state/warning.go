@@ -64,13 +64,16 @@ type Problem struct {
 	Message  string `json:"message"`
 }
 
+// A WarningState is api.WarningNew, WarningAcknowledged or WarningResolved.
+type WarningState string
+
 // A Warning is kept until its cause has been gone for ResolvedTime, or until it is deleted.
 type Warning struct {
 	UUID string `json:"uuid"`
 	Problem
-	// Status is api.WarningNew, WarningAcknowledged or WarningResolved. Updated is when that began.
-	Status  string    `json:"status"`
-	Updated time.Time `json:"updated"`
+	// Updated is when the Status began.
+	Status  WarningState `json:"status"`
+	Updated time.Time    `json:"updated"`
 	// Count is how often the problem was seen. FirstSeen and LastSeen say when.
 	Count     int       `json:"count"`
 	FirstSeen time.Time `json:"first_seen"`
@@ -105,8 +108,8 @@ type WarningRaise struct {
 // WarningStatus is the body of "warning.status": it acknowledges a warning, or resets it to new. It is
 // rejected with NotFound if the warning is not there.
 type WarningStatus struct {
-	UUID   string `json:"uuid"`
-	Status string `json:"status"`
+	UUID   string       `json:"uuid"`
+	Status WarningState `json:"status"`
 }
 
 // WarningDelete is the body of "warning.delete". It is rejected with NotFound if the warning is not there.
@@ -275,7 +278,7 @@ func (v *View) StorableRaises(report WarningReport) (storable []WarningRaise) {
 	return storable
 }
 
-func (tx *transaction) setWarning(w *Warning, status string) {
+func (tx *transaction) setWarning(w *Warning, status WarningState) {
 	c := *w
 	c.Status, c.Updated = status, tx.now
 	warningTable.put(tx, &c)

@@ -52,7 +52,7 @@ func memberObstacle(view *state.View, r *state.Rollout, sv survey) obstacle {
 		}
 		isOwnEvacuation := m.ID == due && r.Step == api.RolloutStepEvacuate && r.Turn().Evacuated
 		if m.Maintenance != "" && m.Maintenance != state.MaintenanceEvacuated && !isOwnEvacuation {
-			return obstacle{text: m.Name + " is " + m.Maintenance, remedy: "see incus operation list, and let that end"}
+			return obstacle{text: m.Name + " is " + string(m.Maintenance), remedy: "see incus operation list, and let that end"}
 		}
 	}
 	if !membership.RolesSettled(view) {

@@ -36,7 +36,7 @@ func newScenario() *scenario {
 }
 
 // rolloutAt returns a running rollout at a step of m2, which m3 follows.
-func rolloutAt(step string) *state.Rollout {
+func rolloutAt(step state.RolloutStep) *state.Rollout {
 	order := state.RolloutOrder{
 		ID: "r1", Action: api.RolloutReboot, Settle: 30 * time.Second, Timeout: time.Hour, Packages: []api.RolloutPackage{{Version: "9.0.0"}},
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // hookOf has the steps that run a hook.
-var hookOf = map[string]string{
+var hookOf = map[state.RolloutStep]string{
 	api.RolloutStepBeforeReboot: hooks.BeforeReboot, api.RolloutStepReboot: hooks.Reboot, api.RolloutStepInstall: hooks.Upgrade,
 }
 
@@ -163,7 +163,7 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 		return objection, err
 	}
 	if err := s.cfg.Records.SetHookRun(run.ID); err != nil {
-		return failure(self.Name+" cannot record the step "+r.Step, err)
+		return failure(self.Name+" cannot record the step "+string(r.Step), err)
 	}
 	if err := s.cfg.Failpoint.At(PointRecorded); err != nil {
 		return report{}, err

@@ -62,7 +62,7 @@ func TestMemberReportsOnItsHook(t *testing.T) {
 		{"restarted", install, running, arrived(exited(0)), "done"},
 		{"failed after the restart", install, running, arrived(exited(100)), "failed: status 100"},
 	} {
-		r := rolloutAt(test.step)
+		r := rolloutAt(state.RolloutStep(test.step))
 		test.change(r)
 		test.facts.member = "m2"
 		got, start := nextHookReport(r, test.facts)

@@ -28,7 +28,7 @@ type observation struct {
 }
 
 // isLeadersStep reports whether the leader performs a step. The member whose turn it is performs the others.
-func isLeadersStep(step string) bool {
+func isLeadersStep(step state.RolloutStep) bool {
 	return step == api.RolloutStepGate || step == api.RolloutStepReplicas
 }
 
@@ -41,7 +41,7 @@ func nextReport(r *state.Rollout, o observation) report {
 	case r.Status == api.RolloutPaused:
 		return report{}
 	case r.Ending && !o.answers && (isOverdue || o.member.Offline && (r.Abrupt || !takesMemberDown(r.Step))):
-		return report{Outcome: state.StepAbandoned, Text: "it has not returned from its step " + r.Step}
+		return report{Outcome: state.StepAbandoned, Text: "it has not returned from its step " + string(r.Step)}
 	case r.Ending && isOverdue:
 		return report{Outcome: state.StepFailed, Text: fmt.Sprintf("the step %s made no progress for %s", r.Step, formatDuration(r.Timeout))}
 	case !isLeadersStep(r.Step) && isOverdue:
@@ -63,7 +63,7 @@ func nextReport(r *state.Rollout, o observation) report {
 }
 
 // takesMemberDown reports whether a member is expected to be offline during a step.
-func takesMemberDown(step string) bool {
+func takesMemberDown(step state.RolloutStep) bool {
 	return step == api.RolloutStepReboot || step == api.RolloutStepInstall
 }
 
@@ -110,9 +110,10 @@ type supervisor struct {
 }
 
 type attemptKey struct {
-	rollout, status string
-	attempt         uint64
-	ending          bool
+	rollout string
+	status  state.RolloutStatus
+	attempt uint64
+	ending  bool
 }
 
 // supervise observes the active rollout, and reports on it, until ctx ends.

@@ -66,7 +66,7 @@ func TestLeaderReports(t *testing.T) {
 		{"an ending turn awaits no other outage", evacuate, ending, observation{member: offline}, "abandoned: has not returned"},
 		{"an ending step is stuck", evacuate, ending, observation{member: online, answers: true, idle: late}, "failed: no progress for 1h"},
 	} {
-		r := rolloutAt(test.step)
+		r := rolloutAt(state.RolloutStep(test.step))
 		test.change(r)
 		requireReport(t, test.name, nextReport(r, test.seen), test.want)
 	}

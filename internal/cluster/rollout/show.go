@@ -10,7 +10,7 @@ import (
 )
 
 // activities describe the steps while no member has reported more.
-var activities = map[string]string{
+var activities = map[state.RolloutStep]string{
 	api.RolloutStepGate:         "checking the cluster",
 	api.RolloutStepEvacuate:     "moving its instances away",
 	api.RolloutStepReplicas:     "checking the replicas",
@@ -28,9 +28,9 @@ func Show(view *state.View) (api.Rollout, error) {
 		return api.Rollout{}, state.ErrNoRollout()
 	}
 	shown := api.Rollout{
-		ID: r.ID, Action: r.Action, Status: r.Status, Version: r.Version(), Scheduled: r.Scheduled, Held: r.Held,
+		ID: r.ID, Action: r.Action, Status: string(r.Status), Version: r.Version(), Scheduled: r.Scheduled, Held: r.Held,
 		AllowOutage: r.AllowOutage, Ignore: r.Ignore, Settle: formatDuration(r.Settle), Timeout: formatDuration(r.Timeout),
-		StartedAt: r.StartedAt, EndedAt: r.EndedAt, Member: view.MemberName(r.Turn().Member), Step: r.Step,
+		StartedAt: r.StartedAt, EndedAt: r.EndedAt, Member: view.MemberName(r.Turn().Member), Step: string(r.Step),
 		Reason: r.Failure, Hint: cmp.Or(r.Hint, r.NextCommand()), Members: []api.RolloutMember{},
 	}
 	if r.Backup != "" {
@@ -55,7 +55,7 @@ func showTurn(view *state.View, r *state.Rollout, turn state.RolloutTurn) api.Ro
 		StartedAt: turn.StartedAt, EndedAt: turn.EndedAt, Note: turn.Note, Hooks: turn.Hooks,
 	}
 	if turn.Member == r.Turn().Member {
-		shown.Step = r.Step
+		shown.Step = string(r.Step)
 	}
 	if m, ok := view.Member(turn.Member); ok && turn.Outcome != "" && turn.Evacuated && m.Maintenance == state.MaintenanceEvacuated {
 		shown.Note += fmt.Sprintf("; it stays evacuated until incus cluster restore %s", m.Name)

@@ -98,7 +98,7 @@ func (s *Service) restore(ctx context.Context, self *state.Member, r *state.Roll
 	case self.Offline, self.Stopping:
 		return waits(self.Name + " is starting"), nil
 	case self.Maintenance == state.MaintenanceEvacuating:
-		return waits(self.Name + " is " + self.Maintenance), nil
+		return waits(self.Name + " is " + string(self.Maintenance)), nil
 	}
 	if err := s.cfg.CheckPools(ctx); err != nil {
 		return waits(err.Error()), nil

@@ -26,8 +26,8 @@ func probedPart(by *clustertest.Server, id string) state.EntityMember {
 
 func awaitPoolFailed(by *clustertest.Server, id string, want bool) {
 	by.C.T.Helper()
-	status := map[bool]string{true: state.EntityUnavailable, false: state.EntityCreated}[want]
-	by.C.Eventually("the pool is "+status, func() error {
+	status := map[bool]state.EntityStatus{true: state.EntityUnavailable, false: state.EntityCreated}[want]
+	by.C.Eventually("the pool is "+string(status), func() error {
 		if part := probedPart(by, id); part.Failed != want || part.Status != status {
 			return fmt.Errorf("%+v", part)
 		}

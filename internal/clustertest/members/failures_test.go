@@ -750,7 +750,7 @@ func (x *trial) requireEvacuatedAndRestored() {
 		case "":
 			return x.evacuate()
 		default:
-			return errors.New(m.Maintenance)
+			return errors.New(string(m.Maintenance))
 		}
 	})
 	x.await("right roles without it", x.settled)

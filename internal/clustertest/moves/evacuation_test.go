@@ -146,7 +146,7 @@ func (c *evacuationCluster) want(s *clustertest.Server, want string) {
 		}
 	}
 	slices.Sort(names)
-	if got := strings.TrimSpace(m.Maintenance + ": " + strings.Join(names, " ")); got != want {
+	if got := strings.TrimSpace(string(m.Maintenance) + ": " + strings.Join(names, " ")); got != want {
 		c.t.Fatalf("%s has %q, want %q", s.Host, got, want)
 	}
 }
@@ -385,7 +385,7 @@ func TestInterruptedEvacuationResumesByItself(t *testing.T) {
 		c.m2.MustStart()
 		c.Eventually("m2 is evacuated", func() error {
 			if m, _ := c.current().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
-				return errors.New("it is " + m.Maintenance)
+				return errors.New("it is " + string(m.Maintenance))
 			}
 			return nil
 		})

@@ -101,7 +101,7 @@ func TestPlannedWorkWaitsForAContainerThatSaves(t *testing.T) {
 
 func (c *evacuationCluster) maintenanceOf(s *clustertest.Server) string {
 	m, _ := c.current().MemberByName(s.Host)
-	return m.Maintenance
+	return string(m.Maintenance)
 }
 
 //test:long

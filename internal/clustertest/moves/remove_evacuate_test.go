@@ -123,7 +123,7 @@ func TestEmptyingAMemberContinuesAfterAFailureAndACrash(t *testing.T) {
 		c.m2.MustStart()
 		c.Eventually("the member has resumed its evacuation", func() error {
 			if m, _ := c.current().MemberByName("m2"); m.Maintenance != state.MaintenanceEvacuated {
-				return errors.New(m.Maintenance)
+				return errors.New(string(m.Maintenance))
 			}
 			return nil
 		})

@@ -432,7 +432,7 @@ func (c *cluster) layout() string {
 			}
 		}
 		slices.Sort(names)
-		members = append(members, strings.TrimSpace(m.Name+" "+m.Maintenance)+":"+strings.Join(names, ""))
+		members = append(members, strings.TrimSpace(m.Name+" "+string(m.Maintenance))+":"+strings.Join(names, ""))
 	}
 	return strings.Join(members, "; ")
 }

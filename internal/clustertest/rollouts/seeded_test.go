@@ -148,7 +148,7 @@ func (s *storm) observeAt(h *host, point string) {
 	if !ok || !r.IsActive() {
 		return
 	}
-	now := moment{r.Current, r.Step, point}
+	now := moment{r.Current, string(r.Step), point}
 	s.stormMu.Lock()
 	isNew := !s.seen[now]
 	s.seen[now] = true

@@ -86,7 +86,7 @@ func TestAcknowledgementCoversOnlyItsCause(t *testing.T) {
 				t.Fatal(err)
 			}
 			w := Open(store.Local().View, problem)
-			if w.Status != step.status {
+			if string(w.Status) != step.status {
 				t.Errorf("%s: the warning is %s", step.message, w.Status)
 			}
 			acknowledgement := state.WarningStatus{UUID: w.UUID, Status: api.WarningAcknowledged}

@@ -36,7 +36,7 @@ func liveness(view *raftstore.View, m *state.Member) string {
 
 // statusOf returns the status that the list of members shows, in lower case.
 func statusOf(view *raftstore.View, m *state.Member) string {
-	return cmp.Or(m.Maintenance, liveness(view, m))
+	return cmp.Or(string(m.Maintenance), liveness(view, m))
 }
 
 // addCluster adds the rest of the replicated state, and on the leader what it knows about each member.

@@ -166,7 +166,7 @@ func (b *bench) hasDone() string {
 	return strings.Join(b.done, ", ")
 }
 
-func (b *bench) status(id string) string {
+func (b *bench) status(id string) state.EntityStatus {
 	row, _ := b.view().Entity(id)
 	return row.Members["id1"].Status
 }
@@ -251,7 +251,7 @@ func TestASlowPoolHoldsUpNothingButItsVolumes(t *testing.T) {
 		b.create(state.EntityVolume, "on-quick", "quick", nil)
 		b.create(state.EntityNetwork, "br0", "", nil)
 		synctest.Wait()
-		for id, want := range map[string]string{
+		for id, want := range map[string]state.EntityStatus{
 			"slow": state.EntityPending, "on-slow": state.EntityPending, "quick": state.EntityCreated, "on-quick": state.EntityCreated, "br0": state.EntityCreated,
 		} {
 			if got := b.status(id); got != want {

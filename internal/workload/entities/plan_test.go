@@ -51,7 +51,7 @@ func (w *tables) pool(id string) {
 	w.must(state.KindEntityCreate, state.EntityCreate{ID: id, Kind: state.EntityPool, Name: id, Type: "dir", MemberID: "id1"})
 }
 
-func (w *tables) report(id string, revision uint64, status string) {
+func (w *tables) report(id string, revision uint64, status state.EntityStatus) {
 	w.must(state.KindEntityReport, state.EntityReport{ID: id, MemberID: "id1", Revision: revision, Status: status})
 }
 

@@ -276,7 +276,7 @@ func partStatus(e *state.Entity, part state.EntityMember) string {
 	if part.Revision < e.Revision && part.Status != state.EntityErrored && !part.Failed {
 		return api.EntityPending
 	}
-	return part.Status
+	return string(part.Status)
 }
 
 // locations names the members that have a part, in the order in which they joined.

@@ -42,7 +42,7 @@ func unfinishedOf(view *raftstore.View, e *state.Entity) []Unfinished {
 			continue
 		}
 		switch status := partStatus(e, part); {
-		case status == api.EntityErrored, status == state.EntityUnavailable, status == api.EntityCreated && part.Reason != "":
+		case status == api.EntityErrored, status == api.EntityUnavailable, status == api.EntityCreated && part.Reason != "":
 			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m, Errored: true, Reason: part.Reason, Failed: part.Failed})
 		case status == api.EntityPending:
 			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m})

@@ -50,12 +50,12 @@ type drain struct {
 	*Service
 	req Request
 	// during and after are the member's maintenance states.
-	during, after string
+	during, after state.MaintenanceState
 	// list returns the instances that have yet to move, in their order. plan is called just before the move of each.
 	list func(view *state.View, member string) []*state.Instance
 	plan func(ctx context.Context, now situation, i *state.Instance) step
 	// begunIn is the member's state after the drain has begun. It is the final one if a complete maintenance is repeated.
-	begunIn string
+	begunIn state.MaintenanceState
 
 	mu sync.Mutex
 	// tried and moving are by instance ID.
@@ -79,7 +79,7 @@ type situation struct {
 
 // run begins the maintenance, moves the instances, and calls finish with the steps of those that stay. After a failure it
 // returns the member to service.
-func (d *drain) run(ctx context.Context, from, mode string, finish func(left []step) error) error {
+func (d *drain) run(ctx context.Context, from state.MaintenanceState, mode string, finish func(left []step) error) error {
 	begin := state.MemberMaintenance{ID: d.req.Member, From: from, To: d.during, Mode: mode}
 	if m, ok := d.cfg.Store.Local().Member(d.req.Member); ok && m.IsMovingInstances() && m.Maintenance != d.during {
 		return state.MaintenanceConflict(m, d.during)

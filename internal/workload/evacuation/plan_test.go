@@ -120,7 +120,7 @@ func TestRestoreBringsBackTheInstancesThatNameTheMember(t *testing.T) {
 func TestOnlyTheRefusalsOfARestartingTargetAreRetried(t *testing.T) {
 	for _, test := range []struct {
 		refusal error
-		ownPool string
+		ownPool state.EntityStatus
 		want    bool
 	}{
 		{api.MemberOffline, state.EntityCreated, true},

@@ -159,7 +159,7 @@ func (from *source) describeInstance(view *state.View, i *state.Instance) {
 		c.Container.ExpandedConfig = nil // more than an import parses, and no import reads it
 	}
 	// Incus requires the pool but replaces it. Its configuration is hidden from restricted clients.
-	c.Pool = &api.StoragePool{Name: x.Pool, Driver: x.Backend, Status: state.EntityCreated}
+	c.Pool = &api.StoragePool{Name: x.Pool, Driver: x.Backend, Status: api.EntityCreated}
 	c.Volume = &api.StorageVolume{
 		Name: i.Name, Pool: x.Pool, Type: api.InstanceContainer, ContentType: api.VolumeFilesystem, Project: i.Project, CreatedAt: i.CreatedAt,
 	}

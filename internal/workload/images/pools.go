@@ -21,7 +21,7 @@ type Unpacked interface {
 func (s *Service) listPools(ctx context.Context, view *raftstore.View) error {
 	pools := []string{s.historyOf(view)}
 	for _, pool := range view.Entities(state.EntityPool) {
-		pools = append(pools, pool.ID, pool.Members[s.cfg.Store.ID()].Status)
+		pools = append(pools, pool.ID, string(pool.Members[s.cfg.Store.ID()].Status))
 	}
 	if s.cfg.Unpacked == nil || slices.Equal(pools, s.listed) {
 		return nil

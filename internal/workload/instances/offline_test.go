@@ -9,7 +9,7 @@ import (
 
 func TestMayStartOffline(t *testing.T) {
 	for _, c := range []struct {
-		phase   string
+		phase   state.InstancePhase
 		pending state.PendingOperation
 		want    bool
 	}{

@@ -21,7 +21,7 @@ const (
 // desired is what the replicated state says about an instance.
 type desired struct {
 	owner ownership
-	phase string
+	phase state.InstancePhase
 	// pending is the kind of the pending operation, if any.
 	pending string
 	// switched says that the pending move has made this member the owner.

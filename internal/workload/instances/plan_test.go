@@ -118,7 +118,7 @@ func TestPlan(t *testing.T) {
 func TestPlanDeletesAndStartsOnlyWhatTheRowSays(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	flip := func() bool { return random.IntN(2) == 0 }
-	phases := []string{state.InstanceCreating, state.InstanceCreated, state.InstanceDeleting, "moving"}
+	phases := []state.InstancePhase{state.InstanceCreating, state.InstanceCreated, state.InstanceDeleting, "moving"}
 	statuses := []api.StatusCode{api.Stopped, api.Stopping, api.Starting, api.Running, api.Frozen}
 	for range 100_000 {
 		d := desired{

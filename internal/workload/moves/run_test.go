@@ -8,9 +8,11 @@ import (
 
 func TestPlan(t *testing.T) {
 	for _, c := range []struct {
-		name, phase, member string
-		sourceOnline        bool
-		want                step
+		name         string
+		phase        state.MovePhase
+		member       string
+		sourceOnline bool
+		want         step
 	}{
 		{"interrupted on the source", state.MoveCopying, "source", true, stepAbort},
 		{"being received", state.MoveCopying, "target", true, stepNone},

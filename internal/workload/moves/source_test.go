@@ -18,11 +18,13 @@ import (
 
 func TestRequestReportsTheRecordedOutcomeOfItsMove(t *testing.T) {
 	for _, test := range []struct {
-		name, phase     string
+		name            string
+		phase           state.MovePhase
 		failure         error
 		isTargetOffline bool
 		want            error
-		text, wantPhase string
+		text            string
+		wantPhase       state.MovePhase
 	}{
 		{"started", state.MoveDone, nil, false, nil, "", state.MoveDone},
 		{"started, but the reply is lost", state.MoveDone, api.MemberOffline, false, nil, "", state.MoveDone},

@@ -186,7 +186,7 @@ func unavailable(m *state.Member) string {
 	case m.Removal != nil:
 		return "being removed"
 	case m.Maintenance != "":
-		return m.Maintenance
+		return string(m.Maintenance)
 	case m.Offline:
 		return "offline"
 	}

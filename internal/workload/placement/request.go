@@ -67,7 +67,7 @@ func dependencies(view *state.View, req *Request) (all []dependency) {
 func unusable(all []dependency, member string) string {
 	for _, d := range all {
 		if status := d.row.Members[member].Status; status == state.EntityErrored || status == state.EntityUnavailable {
-			return fmt.Sprintf("%s %q is %s", d.kind, d.row.Name, strings.ToLower(status))
+			return fmt.Sprintf("%s %q is %s", d.kind, d.row.Name, strings.ToLower(string(status)))
 		}
 	}
 	return ""

@@ -24,11 +24,12 @@ func (p *fakePool) DeleteSnapshots(_ context.Context, _ storage.Pool, ids []stri
 }
 
 func TestSweepExpiresAndSettlesOnlySnapshotsThatNoRequestUses(t *testing.T) {
-	const creating, created, deleting, gone = state.SnapshotCreating, state.SnapshotCreated, state.SnapshotDeleting, "gone"
+	const creating, created, deleting, gone = state.SnapshotCreating, state.SnapshotCreated, state.SnapshotDeleting, state.SnapshotPhase("gone")
 	for _, test := range []struct {
-		name, phase, owner, want string
-		expiresIn                time.Duration
-		lacksData, isPinned      bool
+		name, owner         string
+		phase, want         state.SnapshotPhase
+		expiresIn           time.Duration
+		lacksData, isPinned bool
 	}{
 		{name: "no expiry", phase: created, want: created},
 		{name: "not expired", phase: created, expiresIn: time.Hour, want: created},
