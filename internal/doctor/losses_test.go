@@ -45,7 +45,7 @@ func TestLossOfAMemberIsPredicted(t *testing.T) {
 			"true; web stays down: its replica needs incus replica promote",
 		},
 		{
-			"an old replica", "id-1", "", func(s scenario) { s.rows.Protect(s.web, "id-2").Last.CapturedAt = time.Now().Add(-2 * time.Hour) },
+			"an old replica", "id-1", "", func(s scenario) { s.rows.Protect(s.web, "id-2").Protection.Suspended = state.SuspendedByAge },
 			"true; web stays down: the replica is older than",
 		},
 		{"a second voter is down", "id-1", "id-3", protected, "false; web stays down: the cluster would have no quorum"},

@@ -94,10 +94,11 @@ func TestDoctorNamesTheMemberWhoseStateDiffersAndItsNextStepRepairsIt(t *testing
 	for _, role := range []string{"follower", "leader"} {
 		t.Run(role, func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
-				c := fixture.NewClusterWithPool(t, 2, func(string) []func(*clustertest.Server) {
+				c := fixture.NewCluster(t, 2, func(string) []func(*clustertest.Server) {
 					return []func(*clustertest.Server){clustertest.WithRealPools}
 				})
 				m1, m2 := c.Servers()[0], c.Servers()[1]
+				fixture.MustCreatePool(t, m1, "local")
 				fixture.AddWitness(c) // it makes the majority
 				fixture.AwaitRoles(c, fixture.Voters("m1", "m2", "m3"))
 				fixture.LaunchOn(m2, "c1")

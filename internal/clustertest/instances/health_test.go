@@ -152,7 +152,9 @@ func TestAutorestartBacksOffSurvivesTheDaemonAndEndsWithAStop(t *testing.T) {
 		if tries := d.Read(); len(tries) != 5 { // after 1, 3, 7, 15 and 31 s
 			t.Errorf("the tries were %v", tries)
 		}
-		warning := fixture.RequireWarning(c, state.WarnRestarts, api.WarningNew)
+		awaitOpenWarnings(c, s, state.WarnInstance, 1)
+		awaitOpenWarnings(c, s, state.WarnRestarts, 1)
+		warning := s.View().OpenWarnings(state.WarnRestarts)[0]
 
 		s.Kill()
 		s.MustStart()

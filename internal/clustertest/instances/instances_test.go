@@ -62,7 +62,7 @@ func TestInstanceIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 		instances.PointVolumeCreated:  {0, 0},
 		instances.PointCreated:        {1, 1},
 		instances.PointStartRecorded:  {1, 1},
-		instances.PointStopped:        {1, 1},
+		instances.PointStopped:        {1, 0},
 		instances.PointStarted:        {1, 1},
 		instances.PointDeleteRecorded: {0, 0},
 		instances.PointVolumeDeleted:  {0, 0},

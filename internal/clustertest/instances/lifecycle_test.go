@@ -100,8 +100,8 @@ func TestAutorestartRestartsAnExitedInstance(t *testing.T) {
 			t.Errorf("a stop that takes too long: %v", err)
 		}
 		s.Containers.Halt(id, false)
-		c.Eventually("it stays stopped, as a user has asked", func() error {
-			return errors.Join(fixture.CheckRunning(s), fixture.CheckHostsMatchRows(c))
+		c.Eventually("the failed stop has changed nothing", func() error {
+			return errors.Join(fixture.CheckRunning(s, "c1"), fixture.CheckHostsMatchRows(c))
 		})
 	})
 }

@@ -197,7 +197,7 @@ func TestProtectedContainerWhoseRestartFailsOnAHealthyPool(t *testing.T) {
 		"is not taken over, and can be renamed": func(c *failoverCluster) {
 			c.failRestart()
 			c.awaitLastAttempt()
-			c.awaitArmed(false)
+			c.Advance(3 * time.Minute)
 			fixture.Must(c.t, c.owner.Run(c.Context(), "POST", "/1.0/instances/db0", api.InstancePost{Name: "renamed"}))
 			if r := c.replication(c.id); r.Promotion != nil {
 				c.t.Errorf("it was taken over: %+v", r.Promotion)
