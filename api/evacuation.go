@@ -25,6 +25,8 @@ type ClusterEvacuationStep struct {
 	Target string `json:"target" yaml:"target"`
 	// Reason explains the target, or why the instance does not move.
 	Reason string `json:"reason" yaml:"reason"`
+	// Obstacle is why a container that stays would not start again on its member.
+	Obstacle string `json:"obstacle,omitempty" yaml:"obstacle,omitempty"`
 	// Unprotected is why a container with automatic failover would run without it after the evacuation.
 	Unprotected string `json:"unprotected,omitempty" yaml:"unprotected,omitempty"`
 	// Excluded has the other members, except those that only have more instances.

@@ -34,6 +34,15 @@ func stateIn(all map[string]api.InstanceState, i *state.Instance) *api.InstanceS
 	return nil
 }
 
+// shownState is stateIn for a reply, in which a restricted caller must not see the host's paths.
+func (c *call) shownState(all map[string]api.InstanceState, i *state.Instance) *api.InstanceState {
+	now := stateIn(all, i)
+	if now != nil {
+		now.Outage = c.maskText(now.Outage)
+	}
+	return now
+}
+
 // states collects the runtime states of instances from their owners. Members that do not answer in time are left out.
 func (s *Server) states(ctx context.Context, view *raftstore.View, rows []*state.Instance, usage bool) map[string]api.InstanceState {
 	owners := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })

@@ -55,7 +55,7 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	if full {
 		stored := s.instanceBackups(c.Context(), view, rows, now)
 		return listed(c, view, rows, (*state.Instance).URL, func(i *state.Instance) api.InstanceFull {
-			return stored.addToInstance(withSnapshots(c, view.View, i, instances.ShowFull(view.View, i, stateIn(now, i))), i.ID)
+			return stored.addToInstance(withSnapshots(c, view.View, i, instances.ShowFull(view.View, i, c.shownState(now, i))), i.ID)
 		})
 	}
 	return listed(c, view, rows, (*state.Instance).URL, func(i *state.Instance) api.Instance {
@@ -79,7 +79,7 @@ func narrowByName(rows []*state.Instance, expression string) []*state.Instance {
 // instanceGet shows an instance: GET /1.0/instances/NAME.
 func (s *Server) instanceGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
 	now := s.states(c.Context(), view, []*state.Instance{i}, c.recursive())
-	shown := instances.ShowFull(view.View, i, stateIn(now, i))
+	shown := instances.ShowFull(view.View, i, c.shownState(now, i))
 	if c.recursive() {
 		shown = s.instanceBackups(c.Context(), view, []*state.Instance{i}, now).addToInstance(shown, i.ID)
 		return ok(view, withSnapshots(c, view.View, i, shown)).tag(instanceTag(shown.Instance)), nil
@@ -89,7 +89,7 @@ func (s *Server) instanceGet(c *call, view *raftstore.View, i *state.Instance) (
 
 // instanceStateGet shows the runtime state of an instance: GET /1.0/instances/NAME/state.
 func (s *Server) instanceStateGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
-	now := stateIn(s.states(c.Context(), view, []*state.Instance{i}, true), i)
+	now := c.shownState(s.states(c.Context(), view, []*state.Instance{i}, true), i)
 	return ok(view, instances.ShowFull(view.View, i, now).State), nil
 }
 

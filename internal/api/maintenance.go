@@ -79,7 +79,7 @@ func (s *Server) evacuationGet(c *call, view *raftstore.View, m *state.Member) (
 	} else if mover != nil {
 		return s.forwardLongRunning(c, mover), nil
 	}
-	steps, err := s.cfg.Evacuation.Plan(c.Context(), view.View, m.ID, c.param("mode"))
+	steps, err := s.cfg.Evacuation.PlanOn(c.Context(), view.View, m, c.param("mode"))
 	return reply{metadata: steps}, err
 }
 

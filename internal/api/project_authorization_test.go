@@ -435,6 +435,10 @@ func TestRestrictedClientIsNotToldWhereAPoolIs(t *testing.T) {
 		if got := refusalOf(root.maskHostPaths(err)); got.Message != message {
 			t.Errorf("an administrator is told %s", got.Message)
 		}
+		states := map[string]api.InstanceState{"i1": {Outage: message}}
+		if got := (&call{caller: client}).shownState(states, &state.Instance{ID: "i1"}); got.Outage != want {
+			t.Errorf("the outage is %s", got.Outage)
+		}
 	}
 	if err := client.maskHostPaths(api.Errorf(api.BadRequest, "a/b")); err.Error() != "a/b" || client.maskHostPaths(nil) != nil {
 		t.Errorf("another error: %v", err)

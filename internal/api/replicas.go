@@ -101,7 +101,8 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		if m, ok := view.Member(r.Holder); ok && m.Offline {
 			return reply{}, replication.ErrHolderOffline(m.Name)
 		}
-		if endsEvacuation(c, view, r) {
+		restores := endsEvacuation(c, view, r)
+		if restores {
 			if err := cmp.Or(api.CheckKillAfter(post.KillAfter), view.CheckReplicaUsable(r)); err != nil {
 				return reply{}, err
 			}
@@ -113,6 +114,11 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		description = "Promoting replica"
 		req := instances.MoveRequest{Member: r.Holder, Restart: true, Switchover: true, KillAfter: post.KillAfter}
 		if task, err = s.cfg.Instances.PrepareMove(view.View, i, req, c.caller.requestor()); err != nil {
+			if restores { // a move to an evacuated member cannot be checked
+				refusal := *api.AsError(err)
+				refusal.Message += "; the evacuation of " + view.MemberName(r.Holder) + " has ended all the same"
+				err = &refusal
+			}
 			return reply{}, err
 		}
 		c.caller.record.HasSteps()

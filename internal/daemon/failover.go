@@ -10,6 +10,7 @@ import (
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/guard"
+	"incusd/internal/workload/replication"
 )
 
 // openFailover constructs the service that maintains the leases.
@@ -31,6 +32,17 @@ func (d *Daemon) openFailover() {
 		Own:  func() *tls.Certificate { return d.keys.ServerTLS() },
 		Peer: d.peers.To, Names: d.names,
 	})
+}
+
+// releaser returns what follows the last rounds of a shutdown that is beginning. An earlier evacuation, as in a rollout, has already
+// moved the instances that are to move, so the others wait for this member.
+func (d *Daemon) releaser() replication.Releaser {
+	if view := d.current.Local(); view.Loaded() {
+		if self, ok := view.Member(d.current.ID()); ok && !self.RunsInstances() {
+			return func(_ context.Context, _ string, lastRound func() error) error { return lastRound() }
+		}
+	}
+	return d.failover.Release
 }
 
 // withdrawReleasedAddresses removes the floating addresses of the instances that a shutdown has released. The host may stay up.

@@ -55,6 +55,7 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 		progress := func(text string) { op.SetMetadata(map[string]any{"shutdown_progress": text}) }
 		var evacuating sync.WaitGroup
 		defer evacuating.Wait()
+		release := d.releaser()
 		d.evacuateForShutdown(ctx, &evacuating, progress)
 		if err := d.failover.Retire(ctx); err != nil {
 			d.log.Warn("cannot disarm automatic failover; other members may take over the protected instances", "err", err)
@@ -64,7 +65,7 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 			progress(text)
 		}
 		d.instances.Shutdown(ctx, report)
-		d.replication.SendLastRounds(ctx, report, d.failover.Release)
+		d.replication.SendLastRounds(ctx, report, release)
 		d.withdrawReleasedAddresses(ctx)
 		return nil
 	})
@@ -186,7 +187,7 @@ func (d *Daemon) handOver(s *raftstore.Store) {
 	ctx, cancel := context.WithTimeout(context.Background(), handoverTimeout)
 	defer cancel()
 	defer context.AfterFunc(d.failed, cancel)()
-	if err := membership.StepDown(ctx, s, d.cfg.Now); err != nil {
+	if err := membership.StepDown(ctx, s, d.containersStopped.Load(), d.cfg.Now); err != nil {
 		d.log.Warn("cannot hand over the database role before stopping", "err", err)
 	}
 	short, cancel := context.WithTimeout(context.Background(), time.Second)

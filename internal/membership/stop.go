@@ -25,10 +25,10 @@ const (
 	leaderless = time.Second
 )
 
-// StepDown tells the cluster that this member is about to stop. It then waits until the member neither votes nor
-// leads, or until no other member can take that over. It does not wait on a standalone server, in the last member, or
-// without a quorum. It fails when ctx ends first; the member may stop all the same.
-func StepDown(ctx context.Context, store StoppingStore, now func() time.Time) error {
+// StepDown tells the cluster that this member is about to stop, and whether it has stopped its containers. It then waits
+// until the member neither votes nor leads, or until no other member can take that over. It does not wait on a standalone
+// server, in the last member, or without a quorum. It fails when ctx ends first; the member may stop all the same.
+func StepDown(ctx context.Context, store StoppingStore, hasShutDown bool, now func() time.Time) error {
 	if view := store.Local(); !view.Cluster().Enabled || len(view.Members()) < 2 {
 		return nil
 	}
@@ -41,7 +41,7 @@ func StepDown(ctx context.Context, store StoppingStore, now func() time.Time) er
 		return nil
 	}
 	if !m.Stopping {
-		body := state.MemberStopping{ID: m.ID, Stopping: true}
+		body := state.MemberStopping{ID: m.ID, Stopping: true, ShutDown: hasShutDown && view.Has(state.FeatureIntent)}
 		if _, err := raftstore.Propose(ctx, store, state.KindMemberStopping, now(), nil, body); err != nil {
 			return err
 		}

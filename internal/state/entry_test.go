@@ -108,7 +108,7 @@ func samples() []sample {
 		{KindMemberRename, 1, MemberRename{ID: "id1", Expect: "node1", Name: "node9"}},
 		{KindMemberLiveness, 1, MemberLiveness{Changes: []LivenessChange{{ID: "id1", Offline: true, Since: start, Reason: "no answer"}}}},
 		{KindMemberRole, 1, MemberRole{Changes: []RoleChange{{ID: "id1", Role: RoleVoter}}}},
-		{KindMemberStopping, 1, MemberStopping{ID: "id1", Stopping: true}},
+		{KindMemberStopping, 1, MemberStopping{ID: "id1", Stopping: true, ShutDown: true}},
 		{KindMemberMaintenance, 1, MemberMaintenance{ID: "id1", From: MaintenanceEvacuating, To: MaintenanceEvacuated, Heal: true, Mode: "stop"}},
 		{KindMemberAdmit, 1, MemberAdmit{ID: "id2", Fingerprint: "fp2", Name: "node2", Address: "10.0.0.2:8443", Architecture: "x86_64", CommandVersion: 1, MeshKey: "k1"}},
 		{KindMemberActivate, 1, MemberActivate{ID: "id2", FormerID: "id1", By: &api.EventRequestor{Username: "carol", Protocol: "unix", Address: "@"}, Entities: map[string]EntityMember{
@@ -315,7 +315,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindInstanceCreate: "-relays", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
-	KindReplicaReport: "-interim", KindReplicaPromote: "-pool", KindClusterRestore: "-time",
+	KindReplicaReport: "-interim", KindReplicaPromote: "-pool", KindClusterRestore: "-time", KindMemberStopping: "-shutdown",
 	KindBackupRepositoryUpdate: "-connection", KindBackupRecord: "-revocations", KindBackupWindow: "-misfits", KindLineageAdd: "-time"}
 
 func sampleCommand(t testing.TB, s sample) Command {
@@ -330,7 +330,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure", "BackupTag", "MeshKeys", "MeshInvited",
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "ShutDown", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure", "BackupTag", "MeshKeys", "MeshInvited",
 	"MeshPending", "StartedWith"}
 
 // invited is the field that only certificate add tokens have.

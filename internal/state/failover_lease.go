@@ -78,6 +78,9 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 	case lease.Arm:
 		accepted = accepted && member == r.Owner && view.FailoverObstacle(r) == ""
 		event, next.Protection.Problem, next.Protection.Unconfirmed = "failover-armed", "", ""
+		if tx.has(FeatureSuspensions) && r.IsTooOld(tx.now) { // the container may have run all that time; a round ends a false alarm
+			next.Protection.Suspended = SuspendedByAge
+		}
 	case lease.Shorten:
 		accepted = accepted && member == r.Owner
 	case lease.Extend:
@@ -97,7 +100,7 @@ func (tx *transaction) changeLease(r *Replication, member string, c LeaseChange)
 		}
 		return nil
 	case LeaseRelease:
-		accepted = tx.has(FeatureCleanShutdown) && member == r.Owner && !r.Protection.Armed && view.MayRelease(r)
+		accepted = tx.has(FeatureCleanShutdown) && member == r.Owner && !r.Protection.Armed && view.FailoverObstacle(r) == ""
 		event, next.Protection.Released, next.Protection.Problem = "failover-released", true, ""
 	case LeaseAdopt:
 		if r.Protection.Released && member == r.Holder && view.checkTakeOver(r) == nil {

@@ -42,12 +42,6 @@ func (v *View) MayArm(r *Replication) bool {
 	return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == "" && v.HolderObstacle(r) == "" && !v.awaitsReadiness(r)
 }
 
-// MayRelease reports whether an owner that shuts down should leave an instance to its holder. An evacuation, as in a rollout, has
-// already moved the instances that are to move.
-func (v *View) MayRelease(r *Replication) bool {
-	return !v.OwnerIsEvacuated(r) && v.FailoverObstacle(r) == ""
-}
-
 // IsReleased reports whether the owner of an instance has left it to the holder; see Protection.Released.
 func (v *View) IsReleased(instance string) bool {
 	r, ok := v.Replication(instance)

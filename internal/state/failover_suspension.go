@@ -15,7 +15,7 @@ const (
 	SuspendedByAge Suspension = "age"
 	// SuspendedByOwner: the owner has shut down, and could not disarm the lease.
 	SuspendedByOwner Suspension = "owner-shutdown"
-	// SuspendedByCluster: the holder has shut down, and no member has heard the owner since all members were off.
+	// SuspendedByCluster: a member has shut down, and none has heard the owner since all members were off.
 	SuspendedByCluster Suspension = "cluster-shutdown"
 )
 

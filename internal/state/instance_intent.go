@@ -36,6 +36,14 @@ func (i *Instance) Outage() string {
 	return i.Failure
 }
 
+// OutageOf is Instance.Outage, and includes the shutdown of a member that is not evacuated.
+func (v *View) OutageOf(i *Instance) string {
+	if m, ok := v.Member(i.MemberID); ok && i.Running && m.ShutDown && m.RunsInstances() {
+		return "its member " + m.Name + " has shut down"
+	}
+	return i.Outage()
+}
+
 // hasCrashed reports whether a container is stopped because its init was killed, or its program has failed.
 func (i *Instance) hasCrashed() bool { return i.Config[CrashedKey] != "" && !i.Running }
 

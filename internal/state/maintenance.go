@@ -67,16 +67,19 @@ var maintenanceCommands = []command{
 type MemberStopping struct {
 	ID       string `json:"id"`
 	Stopping bool   `json:"stopping"`
+	ShutDown bool   `json:"shut_down,omitempty"`
 }
+
+func (b *MemberStopping) requires() Feature { return requiredIf(b.ShutDown, FeatureIntent) }
 
 func applyMemberStopping(tx *transaction, b *MemberStopping) (any, error) {
 	m, ok := activeMember(tx.Txn, b.ID)
 	if !ok {
 		return nil, refuse(api.MemberNotFound)
 	}
-	if m.Stopping != b.Stopping {
+	if m.Stopping != b.Stopping || m.ShutDown != b.ShutDown {
 		m = m.Clone()
-		m.Stopping = b.Stopping
+		m.Stopping, m.ShutDown = b.Stopping, b.ShutDown
 		memberTable.put(tx, m)
 	}
 	return nil, nil

@@ -170,7 +170,7 @@ func (tx *transaction) fence(m, self *Member, incarnation int) {
 	m = m.Clone()
 	if m.ID == self.ID {
 		m.Fenced, m.Role, m.Offline, m.Since, m.Reason = 0, RoleVoter, false, tx.now, ""
-		m.Stopping, m.Removal = false, nil
+		m.Stopping, m.ShutDown, m.Removal = false, false, nil
 	} else {
 		m.Fenced, m.Role, m.Offline, m.Since = incarnation, RoleSpare, true, tx.now
 		m.Reason = fmt.Sprintf("Fenced by the recovery on %s: remove or replace it", self.Name)

@@ -103,8 +103,8 @@ func containerObstacle(view *state.View, r *state.Rollout, sv, previous survey, 
 			continue
 		}
 		expected := r.Expected[id]
-		if (expected.Healthy || expected.Protected) && view.SettingsHash(i) != expected.Settings { // a user may have changed its check
-			expected = state.Expectation{}
+		if c, _ := sv.container(i); expected.Healthy && c.Health == "" && view.SettingsHash(i) != expected.Settings {
+			expected.Healthy = false // a user has removed its check
 		}
 		o := runObstacle(i, expected, sv, previous)
 		if !o.exists() && expected.Protected {

@@ -219,7 +219,7 @@ func (p *planner) addStep(m *state.Member, turn *api.RolloutPlanMember, step api
 			return
 		}
 		turn.Stops = append(turn.Stops, entry)
-		if !evacuation.AsksToStop(p.view.View, i) {
+		if !evacuation.AsksToStop(p.view.View, i) || step.Obstacle != "" {
 			p.plan.Outages = append(p.plan.Outages, fmt.Sprintf("%s on %s would stop: %s", entry, m.Name, step.Reason))
 		}
 	}

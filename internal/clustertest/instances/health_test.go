@@ -154,7 +154,7 @@ func TestAutorestartBacksOffSurvivesTheDaemonAndEndsWithAStop(t *testing.T) {
 		}
 		awaitOpenWarnings(c, s, state.WarnInstance, 1)
 		awaitOpenWarnings(c, s, state.WarnRestarts, 1)
-		warning := s.View().OpenWarnings(state.WarnRestarts)[0]
+		warning, _ := s.View().WarningOf(s.View().OpenWarnings(state.WarnRestarts)[0])
 
 		s.Kill()
 		s.MustStart()

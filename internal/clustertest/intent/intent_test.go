@@ -207,3 +207,19 @@ func TestFencedContainerIsAnOutageOnItsMember(t *testing.T) {
 		s.Net.Heal()
 	})
 }
+
+func TestShutdownOfAHostIsAnOutageAndThatOfADaemonIsNone(t *testing.T) {
+	withScene(t, nil, func(s scene) {
+		s.Server.Stop()
+		s.requireNoOutage()
+		s.Server.MustStart()
+		s.Advance(5 * time.Second) // it has cleared its flag
+		fixture.Must(t, s.Server.Do(s.Context(), "PUT", "/internal/shutdown", nil, nil))
+		_, err := s.Server.WaitForEnd(s.Context())
+		fixture.Must(t, err)
+		fixture.Must(t, fixture.CheckEqual(s.outages(), "web (project default) is down: its member m2 has shut down"))
+		s.Server.MustStart()
+		s.awaitRunning("web")
+		s.Eventually("the outage ends", func() error { return fixture.CheckEqual(s.outages(), "") })
+	})
+}

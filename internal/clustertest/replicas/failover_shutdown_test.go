@@ -124,7 +124,9 @@ func TestHolderTakesOverWithoutLossAfterACleanShutdown(t *testing.T) {
 				c.t.Errorf("the cause is %q", cause)
 			}
 			c.owner.MustStart()
-			c.awaitArmed(true)
+			if m, _ := c.third.View().MemberByName("m2"); m.Maintenance == "" {
+				c.awaitArmed(true)
+			}
 		}
 	}
 	failoverTestWithFiles(t, 2, map[string]func(*failoverCluster){
@@ -132,6 +134,10 @@ func TestHolderTakesOverWithoutLossAfterACleanShutdown(t *testing.T) {
 		"the longest timeout, and no autostart": takesOver(func(c *failoverCluster) {
 			c.changeTimeout(180)
 			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{"boot.autostart": "false"}}))
+		}),
+		"the shutdown's evacuation stops it": takesOver(func(c *failoverCluster) {
+			fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{"cluster.evacuate": "stop"}}))
+			fixture.Must(c.t, fixture.SetConfig(c.third, "core.shutdown_action", "evacuate"))
 		}),
 		"the owner leads, and is healed": takesOver(func(c *failoverCluster) {
 			fixture.Must(c.t, fixture.SetConfig(c.third, "cluster.healing_threshold", "30"))
@@ -211,6 +217,35 @@ func TestShutdownOfAllMembersLosesNothing(t *testing.T) {
 	failoverTestWithFiles(t, 1, cases)
 }
 
+func TestShutdownOfTheOthersAfterACrashOfTheHolderLosesNothing(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverClusterWithFiles(t, 1, "m1", "m2", "m3")
+		c.shortenGrace()
+		c.writeAtExit()
+		c.holder.PowerCut()
+		c.shutDown(c.third)
+		c.shutDown(c.owner)
+		c.holder.MustStart()
+		c.third.MustStart()
+		c.requireWaiting("all members have shut down")
+		c.requireOwnerResumes()
+	})
+}
+
+func TestEarlierRebootOfAVoterDoesNotPreventATakeoverAfterAPowerFailure(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverClusterWithFiles(t, 1, "m1", "m2", "m3")
+		c.shortenGrace()
+		fixture.Must(t, c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: "1h"}}))
+		c.Advance(5 * time.Second)
+		c.shutDown(c.third)
+		c.third.MustStart()
+		c.Advance(10 * time.Second)
+		c.blackOut()
+		c.awaitTakeover(time.Minute)
+	})
+}
+
 func TestOwnerThatShutsDownWithoutAQuorumTellsTheHolder(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newFailoverClusterWithFiles(t, 1, "m1", "m2", "m3", "m4", "m5")
@@ -240,6 +275,15 @@ func TestOwnerThatReturnsFromAShutdownNeverRunsBesideTheHolder(t *testing.T) {
 			c.requireOwnerResumes()
 			c.Advance(state.ReleaseGrace / 2)
 			c.requireUndisturbed()
+		},
+		"after it was healed": func(c *failoverCluster) {
+			fixture.Must(c.t, fixture.SetConfig(c.third, "cluster.healing_threshold", "30"))
+			c.writeAtExit()
+			c.shutDown(c.owner)
+			c.within(55*time.Second, "the healing", func() bool { return c.third.View().OwnerIsEvacuated(c.replication(c.id)) })
+			c.owner.MustStart()
+			c.awaitTakeover(time.Minute)
+			c.requireLastWrite()
 		},
 		"into a partition": func(c *failoverCluster) {
 			c.shutDown(c.owner)

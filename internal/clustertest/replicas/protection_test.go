@@ -51,10 +51,34 @@ func TestAgeOfAReplicaIsJudgedAtTheFailureOfItsOwner(t *testing.T) {
 			c.holder.MustStart()
 			c.awaitTakeover(time.Minute)
 		}),
+		"young, before a long power failure after which the owner lacks its pool": young(func(c *failoverCluster) {
+			pool := c.rootPool()
+			for _, s := range c.Servers() {
+				s.PowerCut()
+			}
+			c.Advance(time.Hour)
+			c.owner.Hardware.FailOn(func(action, _ string) error { return map[string]error{"start": errFailedDisk}[action] })
+			c.owner.Hardware.FailPool(pool)
+			for _, s := range c.Servers() {
+				s.MustStart()
+			}
+			c.awaitHandover()
+		}),
 		"old, since the owner has run without the holder": young(func(c *failoverCluster) {
 			c.holder.PowerCut()
 			c.Advance(time.Minute)
 			c.blackOut()
+			tooOld(c)
+		}),
+		"old, since the owner has run without a lease": young(func(c *failoverCluster) {
+			fixture.Must(c.t, fixture.SetConfig(c.third, state.FailoverPaused, "true"))
+			c.awaitArmed(false)
+			c.Net.Block("m2", "m3")
+			c.Advance(2 * time.Minute)
+			fixture.Must(c.t, fixture.SetConfig(c.third, state.FailoverPaused, "false"))
+			c.awaitArmed(true)
+			c.owner.PowerCut()
+			c.Net.Heal()
 			tooOld(c)
 		}),
 		"old, since the owner has run without a quorum": young(func(c *failoverCluster) {

@@ -32,3 +32,11 @@ func TestPlanAndEvacuationUseOnlyMembersThatCanStartTheContainer(t *testing.T) {
 		c.must(fixture.CheckEqual(fixture.InstanceLocation(c.t, c.Leader(), "limited"), "m3"))
 	})
 }
+
+func TestRebootNeedsConsentForAContainerThatWouldNotStartAgain(t *testing.T) {
+	withCluster(t, 3, func(c *cluster) {
+		c.launch("limited", "m2", "limits.memory", "128MiB", "cluster.evacuate", "stop")
+		c.host("m2").Containers.SetMissing("memory")
+		fixture.RequireMentions(c.t, c.tryStart(reboot("m2")), "limited on m2 would stop", "would not start here again")
+	})
+}

@@ -74,7 +74,8 @@ func differingTables(members ...Member) []string {
 
 // repairStep returns the procedure that gives m the state of the majority. A server that joins gets the state of the leader.
 func (d *diagnosis) repairStep(m Member, majority []Member) string {
-	step := fmt.Sprintf("on %s, stop incusd, move /var/lib/incus/database aside, and start incusd; then %s", m.Name, rejoinStep(m.Name))
+	step := fmt.Sprintf("move the protected containers off %s; there, stop incusd, move /var/lib/incus/database aside, and start incusd; then %s",
+		m.Name, rejoinStep(m.Name))
 	leader, _ := d.leader()
 	voter, ok := collect.Find(majority, func(o Member) bool { return o.Voter })
 	if ok && !slices.Contains(names(majority), leader.Name) {

@@ -118,6 +118,8 @@ type Member struct {
 	UnknownData []string
 	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
 	Replicas, Diverged []string
+	// ShutDown says that it has stopped its containers for a shutdown.
+	ShutDown bool
 	// Outages has those of its instances that the cluster state shows. Its report has the others too.
 	Outages []api.InstanceOutage
 	// Unhealthy has the warnings about its unhealthy, restarted and rolled-back instances, and Undelivered those about

@@ -20,8 +20,11 @@ func (d *diagnosis) outages(m Member) {
 		all = m.Report.Outages
 	}
 	for _, o := range all {
-		d.add(api.SeverityError, InstanceDown, []string{m.Name}, fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause),
-			inspectStep(o.Project, o.Name)+"; then run incus start, or incus stop if it may stay down")
+		next := inspectStep(o.Project, o.Name) + "; then run incus start, or incus stop if it may stay down"
+		if m.ShutDown {
+			next = fmt.Sprintf("start %[1]s, or accept the outage with incus cluster evacuate %[1]s --action stop", m.Name)
+		}
+		d.add(api.SeverityError, InstanceDown, []string{m.Name}, fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause), next)
 		added := &d.findings[len(d.findings)-1]
 		added.Project, added.Instance = o.Project, o.Name
 	}

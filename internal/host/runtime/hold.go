@@ -39,6 +39,9 @@ func (r *Runtime) Hold(ctx context.Context, name string) error {
 // restartFile, in a container's directory, marks a shutdown as part of a restart.
 const restartFile = "again"
 
+// restartLimit is how long the shutdown of a restart may take. A later exit is the container's own.
+const restartLimit = 24 * time.Hour
+
 // RunAgain records on disk whether the container's next exit counts as a reboot, regardless of how init exits. The next
 // daemon thus completes a restart that a crash has interrupted. Start clears the mark.
 func (r *Runtime) RunAgain(name string, wanted bool) error {

@@ -73,14 +73,15 @@ func firstError(path string) string {
 
 // lastEnd returns how a stopped container exited.
 func (r *Runtime) lastEnd(name string) End {
-	if _, err := os.Stat(r.path(name, "lxc.log")); err != nil {
+	log, err := os.Stat(r.path(name, "lxc.log"))
+	if err != nil {
 		return End{} // it never ran
 	}
 	end, ok := r.loggedEnd(name)
 	if !ok {
 		end = End{Killed: true, Cause: "its monitor was killed"}
 	}
-	if _, err := os.Stat(r.path(name, restartFile)); err == nil {
+	if mark, err := os.Stat(r.path(name, restartFile)); err == nil && log.ModTime().Sub(mark.ModTime()) < restartLimit {
 		end.Reboot = true
 	}
 	return end

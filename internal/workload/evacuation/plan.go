@@ -54,7 +54,8 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 			out.Target = st.target.Name
 		} else if st.instance.Running && member == s.cfg.Store.ID() {
 			if err := s.cfg.Instances.CheckRunnable(view, st.instance); err != nil {
-				out.Reason += "; it would not start here again: " + err.Error()
+				out.Obstacle = err.Error()
+				out.Reason += "; it would not start here again: " + out.Obstacle
 			}
 		}
 		for _, e := range st.excluded {
@@ -65,13 +66,19 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 	return shown, nil
 }
 
-// PlanOn is Plan for any online member, which it asks if that is necessary.
+// PlanOn is Plan for any member, which it asks if that is necessary.
 func (s *Service) PlanOn(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error) {
-	if m.ID == s.cfg.Store.ID() || !MovesOut(view, m.ID, mode) {
+	moves := MovesOut(view, m.ID, mode)
+	stops := slices.ContainsFunc(view.InstancesOn(m.ID), func(i *state.Instance) bool { return i.Running })
+	if m.ID == s.cfg.Store.ID() || m.Offline || !moves && !stops {
 		return s.Plan(ctx, view, m.ID, mode)
 	}
 	path := "/internal/cluster/members/" + url.PathEscape(m.Name) + "/evacuation?" + url.Values{"mode": {mode}}.Encode()
-	return peer.Get[[]api.ClusterEvacuationStep](path).Call(ctx, s.cfg.Peer, m, peer.None{})
+	steps, err := peer.Get[[]api.ClusterEvacuationStep](path).Call(ctx, s.cfg.Peer, m, peer.None{})
+	if err != nil && !moves { // any member can evacuate it
+		return s.Plan(ctx, view, m.ID, mode)
+	}
+	return steps, err
 }
 
 // refuseOutage returns an error if steps stop a running instance although no user has asked for that.

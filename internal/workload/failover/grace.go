@@ -92,20 +92,29 @@ func (h *Holder) Seen() []string {
 func (h *Holder) survey(ctx context.Context, view *state.View) (busy bool, err error) {
 	self, asked := h.cfg.Store.ID(), readers(view)
 	isReader := slices.ContainsFunc(asked, func(m *state.Member) bool { return m.ID == self })
+	var unseen []*state.Replication
+	hasSeenOne := false
 	h.mu.Lock()
 	for _, r := range view.Replications() {
-		if !r.Phase().IsArmed() || r.Owner == self || h.seen[r.Owner] || !isReader && r.Holder != self {
+		if !r.Phase().IsArmed() || r.Owner == self || !isReader && r.Holder != self {
 			continue
 		}
-		busy = true
+		if h.seen[r.Owner] {
+			hasSeenOne = true
+			continue
+		}
+		unseen = append(unseen, r)
 		for _, id := range []string{r.Owner, r.Holder} {
 			if m, ok := view.Member(id); ok && !slices.Contains(asked, m) {
 				asked = append(asked, m)
 			}
 		}
 	}
+	if hasSeenOne && len(unseen) == 0 {
+		h.forgetShutdown()
+	}
 	h.mu.Unlock()
-	if !busy {
+	if len(unseen) == 0 {
 		return false, nil
 	}
 	answers := h.ask(ctx, asked, SinceBoot, surveyTimeout)
@@ -114,6 +123,12 @@ func (h *Holder) survey(ctx context.Context, view *state.View) (busy bool, err e
 	for member, ids := range answers {
 		for _, id := range append(ids, member) {
 			h.seen[id] = true
+		}
+	}
+	hasAnswered := func(id string) bool { _, ok := answers[id]; return ok || id == self }
+	for _, r := range unseen { // the holder may have crashed before the others shut down
+		if h.mayHaveShutDown(view, r) && hasAnswered(r.Holder) && view.HasQuorumWithout(r.Owner, hasAnswered) {
+			h.suspend(view, r, state.SuspendedByCluster)
 		}
 	}
 	return true, nil

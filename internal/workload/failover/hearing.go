@@ -40,8 +40,11 @@ func (h *Holder) Renew(ctx context.Context, owner string, request guard.Renewal)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.heard[owner], h.seen[owner] = time.Now(), true
 	view := h.cfg.Store.Local()
+	if h.silence(owner) > returnTime {
+		h.heardSince[owner] = time.Now()
+	}
+	h.heard[owner], h.seen[owner] = time.Now(), true
 	for _, id := range request.ShuttingDown {
 		if r, ok := view.Replication(id); ok && r.Owner == owner {
 			h.suspend(view.View, r, state.SuspendedByOwner)

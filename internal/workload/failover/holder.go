@@ -33,20 +33,25 @@ type Holder struct {
 	mu sync.Mutex
 	// heard has the last request of each guard, by member ID.
 	heard map[string]time.Time
+	// heardSince has the first request of each guard after its last silence.
+	heardSince map[string]time.Time
 	// seen has the IDs of the members that Seen returns. graceBegun is when inGrace first met an owner that is not among them.
 	seen       map[string]bool
 	graceBegun time.Time
 	// holders has the instances that this member has claimed, by ID.
 	holders     map[string]*lease.Holder
 	suspensions suspensions
+	// recorded is the content of the file at the daemon's start.
+	recorded suspensions
 }
 
 func newHolder(cfg Config, retiring *atomic.Bool) *Holder {
 	h := &Holder{cfg: cfg, started: time.Now(), retiring: retiring, heard: map[string]time.Time{}, holders: map[string]*lease.Holder{}}
-	h.seen = map[string]bool{}
+	h.seen, h.heardSince = map[string]bool{}, map[string]time.Time{}
 	h.restoreMemory()
 	h.suspended, h.suspensions.Pending = controller.NewSignal(), map[string]state.SuspensionReport{}
 	cfg.readRecord(suspensionsPath(cfg.Dir), &h.suspensions)
+	h.recorded = h.cloneSuspensions()
 	var err error
 	if h.saved, err = readClaims(cfg.Dir); err != nil {
 		cfg.Log.Error("ignoring damaged records of failover claims", "err", err)

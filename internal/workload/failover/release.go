@@ -66,7 +66,11 @@ func (o *Owner) disarmAll(ctx context.Context) error {
 		var changes []state.LeaseChange
 		for _, r := range view.ReplicationsOn(o.cfg.Store.ID()) {
 			if s, _ := o.status(r.Instance); r.Owner == o.cfg.Store.ID() && (r.Protection.Armed || s.Seq > r.Protection.Seq) {
-				changes = append(changes, disarmForShutdown(r, "the owner has begun to shut down, and has not completed its last round"))
+				disarm := change(r, state.LeaseDisarm)
+				if view.Has(state.FeatureCleanShutdown) { // otherwise nothing would replace the reason
+					disarm = disarmForShutdown(r, "the owner has begun to shut down, and has not completed its last round")
+				}
+				changes = append(changes, disarm)
 			}
 		}
 		if err := o.cfg.propose(ctx, changes); err != nil || len(changes) == 0 {
@@ -85,7 +89,7 @@ func disarmForShutdown(r *state.Replication, reason string) state.LeaseChange {
 // instance has automatic failover, Release then leaves it to the holder, or records why the holder has to wait.
 func (o *Owner) Release(ctx context.Context, id string, lastRound func() error) error {
 	view := o.cfg.Store.Local().View
-	if r, ok := view.Replication(id); !ok || !view.MayRelease(r) || !view.Has(state.FeatureCleanShutdown) {
+	if r, ok := view.Replication(id); !ok || view.FailoverObstacle(r) != "" || !view.Has(state.FeatureCleanShutdown) {
 		return lastRound()
 	}
 	unrecorded := o.recordRelease(id) // from now on, nothing starts the container
@@ -114,7 +118,7 @@ func (o *Owner) proposeRelease(ctx context.Context, id, problem string) (err err
 		view := o.cfg.Store.Local().View
 		r, ok := view.Replication(id)
 		switch {
-		case !ok || r.Owner != o.cfg.Store.ID() || r.Phase() == state.PhaseReleased || !view.MayRelease(r):
+		case !ok || r.Owner != o.cfg.Store.ID() || r.Phase() == state.PhaseReleased || view.FailoverObstacle(r) != "":
 			return nil
 		case problem != "": // without a quorum, Retire has done what is possible
 			return o.cfg.propose(ctx, []state.LeaseChange{disarmForShutdown(r, "the owner has shut down, and "+problem)})
@@ -158,7 +162,8 @@ func (o *Owner) withdrawReleases(ctx context.Context) error {
 	}
 	defer unlock()
 	ids := o.releases()
-	if len(ids) == 0 || o.retiring.Load() {
+	isDue := func(id string) bool { return !o.staysReleased(o.cfg.Store.Local().View, id) }
+	if !slices.ContainsFunc(ids, isDue) || o.retiring.Load() {
 		return nil
 	}
 	view, err := o.cfg.read(ctx)
@@ -166,8 +171,11 @@ func (o *Owner) withdrawReleases(ctx context.Context) error {
 		return err
 	}
 	var changes []state.LeaseChange
+	kept := map[string]bool{}
 	for _, id := range ids {
-		if r, ok := view.Replication(id); ok && r.Owner == o.cfg.Store.ID() {
+		if o.staysReleased(view, id) {
+			kept[id] = true
+		} else if r, ok := view.Replication(id); ok && r.Owner == o.cfg.Store.ID() {
 			changes = append(changes, change(r, state.LeaseDisarm))
 		}
 	}
@@ -175,12 +183,18 @@ func (o *Owner) withdrawReleases(ctx context.Context) error {
 		return err
 	}
 	o.mu.Lock()
-	clear(o.released)
+	o.released = maps.Clone(kept)
 	o.mu.Unlock()
-	if err := o.cfg.writeRecord(releasesPath(o.cfg.Dir), struct{}{}); err != nil {
+	if err := o.cfg.writeRecord(releasesPath(o.cfg.Dir), kept); err != nil {
 		o.cfg.Log.Warn("cannot record the end of a shutdown; after the next boot, protected instances need a quorum to start", "err", err)
 	}
 	return nil
+}
+
+// staysReleased reports whether an instance is left to its holder although this member is back: it is evacuated, and would not start it.
+func (o *Owner) staysReleased(view *state.View, id string) bool {
+	r, ok := view.Replication(id)
+	return ok && r.Owner == o.cfg.Store.ID() && r.Phase() == state.PhaseReleased && view.OwnerIsEvacuated(r)
 }
 
 // reclaim returns when the holder can no longer adopt an instance, and fails if it has.
@@ -192,7 +206,7 @@ func (o *Owner) reclaim(ctx context.Context, i *state.Instance) error {
 			return api.Errorf(api.NoQuorum, "Instance %q was left to the holder of its replica at a shutdown, and cannot be taken back now", i.Name).
 				WithHint("it starts when this member has a quorum. If you are sure that it runs nowhere else: incus start --force %s", i.Name)
 		}
-		if o.withdrawReleases(ctx) != nil {
+		if o.withdrawReleases(ctx) != nil || slices.Contains(o.releases(), i.ID) {
 			wait.Sleep(ctx, pollInterval)
 		}
 	}

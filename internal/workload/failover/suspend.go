@@ -40,11 +40,18 @@ func (h *Holder) isSuspended(r *state.Replication) bool {
 	return r.Protection.Suspended != "" || pending && report.Rounds == r.Rounds
 }
 
+// returnTime is how long an owner has for a round, or for reporting that its pool is lost, if its replica has become too old while
+// it was silent. Such a replica lacks no more writes than before.
+const returnTime = time.Minute
+
 // checkAge suspends the failover of an instance whose owner is renewing its lease, if the replica is too old. A container that
 // is down for lack of a pool writes nothing, so its replica does not age. The caller holds h.mu.
 func (h *Holder) checkAge(view *state.View, owner, id string) {
 	r, ok := view.Replication(id)
-	if ok && r.Owner == owner && r.IsTooOld(h.cfg.Now()) && !view.IsDownForPool(r) {
+	if !ok || r.Owner != owner || !r.IsTooOld(h.cfg.Now()) || view.IsDownForPool(r) {
+		return
+	}
+	if back := time.Since(h.heardSince[owner]); back >= returnTime || !r.IsTooOld(h.cfg.Now().Add(-back)) {
 		h.suspend(view, r, state.SuspendedByAge)
 	}
 }
@@ -58,6 +65,14 @@ func (h *Holder) recordShutdown() {
 	}
 }
 
+// forgetShutdown is called when all owners have outlasted this host's last shutdown. The caller holds h.mu.
+func (h *Holder) forgetShutdown() {
+	if !h.suspensions.ShutDownAt.IsZero() {
+		h.suspensions.ShutDownAt = time.Time{}
+		h.suspended.Notify()
+	}
+}
+
 // mayHaveShutDown reports whether a silent owner may have been the last member to shut down, which leaves it nobody to tell. Since
 // the last round, this member has shut down, and all that knew the owner have been off. The caller holds h.mu.
 func (h *Holder) mayHaveShutDown(view *state.View, r *state.Replication) bool {
@@ -66,16 +81,16 @@ func (h *Holder) mayHaveShutDown(view *state.View, r *state.Replication) bool {
 
 // commitSuspensions saves and proposes the pending suspensions until ctx ends.
 func (h *Holder) commitSuspensions(ctx context.Context) {
-	var saved map[string]state.SuspensionReport
+	saved := h.recorded
 	loop := controller.Loop{Wake: h.suspended, Retry: time.Second, Failure: "cannot record that failover is suspended; retrying"}
 	loop.Run(ctx, h.cfg.Env, func(ctx context.Context, _ *controller.Pass) error {
 		now := h.cloneSuspensions()
 		var unsaved error
-		if !maps.Equal(now.Pending, saved) {
+		if !maps.Equal(now.Pending, saved.Pending) || !now.ShutDownAt.Equal(saved.ShutDownAt) {
 			unsaved = h.cfg.writeRecord(suspensionsPath(h.cfg.Dir), now)
 		}
 		if unsaved == nil {
-			saved = now.Pending
+			saved = now
 		}
 		if len(now.Pending) == 0 {
 			return unsaved

@@ -55,7 +55,7 @@ func NewLANCheck(env controller.Env, host Host, to peer.Transports) *LANCheck {
 // block.
 func (c *LANCheck) Obstacle(view *state.View, r *state.Replication) string {
 	results := *c.results.Load()
-	for _, a := range FloatingAddresses(view, r.Owner)[r.Instance] {
+	for _, a := range neededAddresses(view, r.Owner)[r.Instance] {
 		result, obstacle := results[ownedAddress{r.Owner, a}], otherLAN+a.String()
 		// The report of an earlier daemon counts until there is a result, because the owner may have failed since.
 		if result.elsewhere || !result.servable && r.Obstacles[c.env.Store.ID()] == obstacle {
@@ -106,7 +106,7 @@ func heldAddresses(view *state.View, member string) (held []ownedAddress) {
 			continue
 		}
 		if byOwner[r.Owner] == nil {
-			byOwner[r.Owner] = FloatingAddresses(view, r.Owner)
+			byOwner[r.Owner] = neededAddresses(view, r.Owner)
 		}
 		for _, a := range byOwner[r.Owner][r.Instance] {
 			held = append(held, ownedAddress{r.Owner, a})

@@ -68,20 +68,20 @@ func planFor(view *state.View, member string) plan {
 // Holder returns the ID of the member that announces a cluster-wide forward: the owner of the first target that is
 // running or, failing that, of the first that is an instance. It returns "" if there is none, and for other forwards.
 func Holder(view *state.View, f *state.Forward) string {
-	if i := anchor(view, f); i != nil {
+	if i := anchor(view, f, view.IsReleased); i != nil {
 		return i.MemberID
 	}
 	return ""
 }
 
-// anchor returns the instance that the address of a forward follows, or nil.
-func anchor(view *state.View, f *state.Forward) (first *state.Instance) {
+// anchor returns the instance that the address of a forward follows, or nil. It ignores the instances that have left.
+func anchor(view *state.View, f *state.Forward, hasLeft func(id string) bool) (first *state.Instance) {
 	if f.MemberID != "" {
 		return nil
 	}
 	for _, target := range f.Targets() {
 		switch i, ok := instanceAt(view, f.NetworkID, target); {
-		case !ok, view.IsReleased(i.ID): // its host may stay up without a daemon, and would keep the address after the takeover
+		case !ok, hasLeft(i.ID):
 		case i.Running:
 			return i
 		case first == nil:
@@ -91,13 +91,23 @@ func anchor(view *state.View, f *state.Forward) (first *state.Instance) {
 	return first
 }
 
-// FloatingAddresses returns the floating addresses that follow the instances of a member, by instance ID.
+// FloatingAddresses returns the floating addresses that follow the instances of a member, by instance ID. A released instance has
+// none, because its host may stay up without a daemon, and would keep them after the takeover.
 func FloatingAddresses(view *state.View, member string) map[string][]netip.Addr {
+	return addressesOf(view, member, view.IsReleased)
+}
+
+// neededAddresses is FloatingAddresses with those that a released instance gets back after its takeover.
+func neededAddresses(view *state.View, member string) map[string][]netip.Addr {
+	return addressesOf(view, member, func(string) bool { return false })
+}
+
+func addressesOf(view *state.View, member string, hasLeft func(id string) bool) map[string][]netip.Addr {
 	all := map[string][]netip.Addr{}
 	for _, e := range view.Entities(state.EntityNetwork) {
 		for _, f := range view.Forwards(e.ID) {
 			listen, err := netip.ParseAddr(f.Listen)
-			if i := anchor(view, f); err == nil && i != nil && i.MemberID == member {
+			if i := anchor(view, f, hasLeft); err == nil && i != nil && i.MemberID == member {
 				all[i.ID] = append(all[i.ID], listen)
 			}
 		}

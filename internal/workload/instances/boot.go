@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -20,13 +21,14 @@ func (s *Service) catchUp(ctx context.Context) {
 	all := view.InstancesOn(s.cfg.Store.ID())
 	hasBooted, isKnown := s.cfg.Runtime.HasBooted()
 	if !isKnown { // the host has no record yet
-		hasBooted = slices.ContainsFunc(all, s.hasExitedUnseen)
+		hasBooted = s.looksBooted(all)
 	}
 	var group errgroup.Group
 	group.SetLimit(parallelism)
 	for _, i := range all {
 		var step func(*runner) error
 		if hasBooted && s.bootEvent(view.View, i) != "" {
+			s.bootPending.Set(i.ID, true)
 			step = func(r *runner) error { return r.applyBoot(ctx) }
 		} else if !hasBooted && s.hasExitedUnseen(i) {
 			step = func(r *runner) error { return r.adoptExit(ctx) }
@@ -35,15 +37,29 @@ func (s *Service) catchUp(ctx context.Context) {
 		}
 		group.Go(func() error {
 			if err := s.runners.do(ctx, i.ID, opAutostart, step); err != nil && ctx.Err() == nil {
-				s.cfg.Log.Warn("an instance keeps its last state", "instance", i.Name, "project", i.Project, "err", err)
+				s.cfg.Log.Warn("cannot catch up with an instance", "instance", i.Name, "project", i.Project, "err", err)
 			}
 			return nil
 		})
 	}
 	_ = group.Wait() // no goroutine fails
-	if ctx.Err() == nil && !s.shuttingDown.Load() {
-		s.setBooted(false)
+	if ctx.Err() == nil {
+		s.finishBoot()
 	}
+}
+
+// finishBoot records that the next daemon has no boot to apply, unless one is still pending.
+func (h *host) finishBoot() {
+	if len(h.bootPending.IDs()) == 0 && !h.shuttingDown.Load() {
+		h.setBooted(false)
+	}
+}
+
+// looksBooted reports whether no container has survived, although some were running.
+func (h *host) looksBooted(all []*state.Instance) bool {
+	survives := func(i *state.Instance) bool { return h.checkStopped(i.ID, api.Conflict) != nil }
+	hasEnded := func(i *state.Instance) bool { return i.Failure == "" && h.hasExitedUnseen(i) }
+	return !slices.ContainsFunc(all, survives) && slices.ContainsFunc(all, hasEnded)
 }
 
 func (h *host) setBooted(hasBooted bool) {
@@ -69,7 +85,24 @@ func (h *host) bootEvent(view *state.View, i *state.Instance) eventKind {
 	return ""
 }
 
+// applyBoot records the effect of a boot that is pending. After an error, the reconciler repeats it before anything else.
 func (r *runner) applyBoot(ctx context.Context) error {
+	if !r.bootPending.Get(r.id) {
+		return nil
+	}
+	if err := r.recordBoot(ctx); err != nil && !errors.Is(err, api.NotFound) && !errors.Is(err, api.NotOwner) {
+		return err
+	}
+	r.bootPending.Delete(r.id)
+	if r.set.synced.Load() { // catchUp has returned
+		r.finishBoot()
+	}
+	return nil
+}
+
+func (r *runner) recordBoot(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
+	defer cancel()
 	view, i, err := r.load(ctx, nil)
 	if err != nil || r.checkStopped(r.id, errRunning(i)) != nil { // a request has been faster
 		return err

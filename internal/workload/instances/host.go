@@ -39,6 +39,8 @@ type host struct {
 	health  *health.Monitor
 	// outages has, by instance ID, what keeps a wanted container from starting.
 	outages lock.Map[string]
+	// bootPending has the instances whose rows lack the effect of boot.autostart, by ID.
+	bootPending lock.Map[bool]
 	// mounted has, by instance ID, the custom volumes that this daemon has given to running containers. The rows are not
 	// enough: they lag behind an update, and run ahead of a profile change.
 	mounted  lock.Map[[]string]

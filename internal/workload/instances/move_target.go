@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/collect"
+	"incusd/internal/host/network"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"
 	"incusd/internal/workload/instances/spec"
@@ -39,8 +40,8 @@ func (c *Containers) CheckArrival(before, after *state.View, id string) error {
 	}
 	if quiet := slog.New(slog.DiscardHandler); next.Running {
 		err = c.checkRunnable(after, next, quiet)
-	} else {
-		_, err = c.checkHostDevices(after, next, quiet)
+	} else { // its NICs can be changed before its next start
+		_, err = checkHostDevices(after, next, func(network.NIC) error { return nil }, quiet)
 	}
 	if err != nil {
 		return api.Errorf(api.BadRequest, "The instance cannot run on member %q: %v", after.MemberName(next.MemberID), err).

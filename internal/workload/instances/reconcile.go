@@ -56,6 +56,9 @@ func (r *runner) reconcile(ctx context.Context, freeSlot func()) (idle bool) {
 // converge executes steps until there is none, one fails, a start is due, the store is needed, or a request waits. It
 // returns the last decision.
 func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error) {
+	if err := r.applyBoot(ctx); err != nil {
+		return decision{}, err
+	}
 	r.offline = false
 	for ctx.Err() == nil && !r.shuttingDown.Load() && !r.yield() {
 		synced := r.set.synced.Load() // before the view that it vouches for
@@ -66,7 +69,7 @@ func (r *runner) converge(ctx context.Context, freeSlot func()) (decision, error
 		next, err := r.decide(local.View, false)
 		if err == nil && next.step.needsStore() {
 			if !synced { // Run triggers all instances when that changes
-				break
+				return decision{step: stepAwaitStore}, nil
 			}
 			next, err = r.decideFromStore(ctx)
 		}

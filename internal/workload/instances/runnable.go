@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"incusd/internal/host/network"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
 	"incusd/internal/workload/acls"
@@ -38,7 +39,7 @@ func (h *host) CheckRunnable(view *state.View, i *state.Instance) error {
 // An instance that is to stay stopped needs neither free ports nor the permission to start.
 func (h *host) checkRunnable(view *state.View, i *state.Instance, log *slog.Logger) error {
 	config, devices := view.Expand(i)
-	container, err := h.checkHostDevices(view, i, log)
+	container, err := checkHostDevices(view, i, h.cfg.NICs.CheckNIC, log)
 	if err != nil {
 		return err
 	}
@@ -57,7 +58,7 @@ func (h *host) checkRunnable(view *state.View, i *state.Instance, log *slog.Logg
 }
 
 // checkHostDevices rejects an instance with a device that this host lacks. It returns the container's spec without volumes and NICs.
-func (h *host) checkHostDevices(view *state.View, i *state.Instance, log *slog.Logger) (runtime.Spec, error) {
+func checkHostDevices(view *state.View, i *state.Instance, checkNIC func(network.NIC) error, log *slog.Logger) (runtime.Spec, error) {
 	container, err := spec.Build(view, i, spec.Host{}, errStartValidation)
 	if err != nil {
 		return container, err
@@ -73,7 +74,7 @@ func (h *host) checkHostDevices(view *state.View, i *state.Instance, log *slog.L
 			err = validate.NICAtStart(view, i, name, devices[name], log)
 		}
 		if err == nil {
-			err = h.cfg.NICs.CheckNIC(nic)
+			err = checkNIC(nic)
 		}
 		if err != nil {
 			return container, errStartValidation(name, err)
