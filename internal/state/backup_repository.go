@@ -206,7 +206,7 @@ func applyBackupRepositoryUpdate(tx *transaction, b *BackupRepositoryUpdate) (an
 		return nil, refuse(api.PreconditionFail)
 	}
 	if b.Settings != nil {
-		if b.Expect != r.Hash() {
+		if !r.hasHash(b.Expect) {
 			return nil, refuse(api.PreconditionFail)
 		}
 		if err := checkEntityConfig(b.Settings.Description, b.Settings.Config); err != nil {

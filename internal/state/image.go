@@ -296,7 +296,7 @@ func applyImageUpdate(tx *transaction, b *ImageUpdate) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.Expect != old.Hash() {
+	if !old.hasHash(b.Expect) {
 		return nil, refuse(api.PreconditionFail)
 	}
 	next := *old

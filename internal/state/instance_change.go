@@ -170,7 +170,7 @@ func (tx *readTx) updatedInstance(old *Instance, b *InstanceUpdate) (*Instance, 
 	if err := checkNotMoving(tx.Txn, old.ID); err != nil {
 		return nil, err
 	}
-	if b.Expect != old.Hash() {
+	if !old.hasHash(b.Expect) {
 		return nil, refuse(api.PreconditionFail)
 	}
 	next := old.Clone()

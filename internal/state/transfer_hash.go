@@ -5,7 +5,7 @@ package state
 func (v *View) TransferHashes(id string) []string {
 	var hashes []string
 	if i, ok := v.Instance(id); ok {
-		hashes = append(hashes, hashOf(i.Root(), i.Description, WithoutVolatile(i.Config), i.Devices, i.Profiles, i.LastUsedAt))
+		hashes = append(hashes, hashOf(i.Root(), i.Description, WithoutVolatile(i.Config), mapForms(i.Devices)[0], i.Profiles, i.LastUsedAt))
 	} else if e, ok := v.Entity(id); ok {
 		hashes = append(hashes, hashOf(e.Description, WithoutVolatile(e.Config)))
 	}

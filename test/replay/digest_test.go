@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"path/filepath"
+	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
 
 	"incusd/internal/state"
 )
@@ -22,7 +25,7 @@ func TestSnapshotsDoNotChangeTheDigest(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				if n%max(1, len(lines)/20) != 0 {
+				if n%max(1, len(lines)/150) != 0 {
 					continue
 				}
 				var snapshot bytes.Buffer
@@ -35,7 +38,7 @@ func TestSnapshotsDoNotChangeTheDigest(t *testing.T) {
 				got := digestOf(t, restored)
 				for table, want := range digestOf(t, continuous) {
 					if got[table] != want {
-						t.Fatalf("line %d: the table %s differs", n+1, table)
+						t.Fatalf("line %d: the table %s differs:\n%s", n+1, table, cmp.Diff(recordsOf(t, continuous), recordsOf(t, restored)))
 					}
 				}
 			}
@@ -49,4 +52,12 @@ func digestOf(t *testing.T, store *state.Store) state.Digest {
 		t.Fatal(err)
 	}
 	return digest
+}
+
+func recordsOf(t *testing.T, store *state.Store) []string {
+	var snapshot strings.Builder
+	if err := store.View().Persist(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	return strings.Split(snapshot.String(), "\n")
 }
