@@ -84,9 +84,12 @@ func (o *Owner) pass(ctx context.Context, view *state.View) (busy bool, err erro
 	return true, errors.Join(unwithdrawn, unread, err, o.cfg.propose(ctx, changes))
 }
 
-// wantsArmed reports whether the lease of an instance should be armed by this member.
+// wantsArmed reports whether the lease of an instance should be armed by this member. Only withdrawReleases ends a release.
 func (o *Owner) wantsArmed(view *state.View, r *state.Replication) bool {
-	return r.Owner == o.cfg.Store.ID() && !o.retiring.Load() && view.MayArm(r)
+	o.mu.Lock()
+	isReleased := o.released[r.Instance] || r.Phase() == state.PhaseReleased
+	o.mu.Unlock()
+	return r.Owner == o.cfg.Store.ID() && !o.retiring.Load() && !isReleased && view.MayArm(r)
 }
 
 func (o *Owner) needsRecord(view *state.View, r *state.Replication) bool {
