@@ -9557,6 +9557,9 @@ components:
             $ref: '#/components/schemas/ClusterExclusion'
         instance:
           type: string
+        obstacle:
+          description: '`obstacle` is why a container that stays would not start again on its member.'
+          type: string
         project:
           type: string
         reason:
@@ -10238,6 +10241,8 @@ components:
         code:
           description: '`code` is stable; docs/reference/findings.md lists them.'
           type: string
+        instance:
+          type: string
         members:
           description: '`members` are the names of the affected members. It is empty if the whole cluster is affected.'
           type: array
@@ -10245,6 +10250,9 @@ components:
           items:
             type: string
         next_step:
+          type: string
+        project:
+          description: '`project` and `instance` name the instance of the code instance_down.'
           type: string
         severity:
           type: string
@@ -10838,6 +10846,17 @@ components:
           type: boolean
         status:
           type: string
+    InstanceOutage:
+      description: An InstanceOutage is an instance with its InstanceState.Outage.
+      type: object
+      required: [project, name, cause]
+      properties:
+        cause:
+          type: string
+        name:
+          type: string
+        project:
+          type: string
     InstancePersistPost:
       description: InstancePersistPost is the body of POST /1.0/instances/NAME/persist.
       type: object
@@ -11161,6 +11180,9 @@ components:
         os_info:
           type: object
           nullable: true
+        outage:
+          description: '`outage` says why the container does not run, or is fenced, although nobody has stopped it. Incus does not have it.'
+          type: string
         pid:
           type: integer
           format: int64
@@ -11659,6 +11681,12 @@ components:
         never_synced:
           description: '`never_synced` is true if the member has not caught up with any leader since its daemon started.'
           type: boolean
+        outages:
+          description: '`outages` has the member''s instances that should run, and do not. Releases before 0.6.0 omit it.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/InstanceOutage'
         pauses:
           $ref: '#/components/schemas/MemberPauses'
         peers:
