@@ -24,6 +24,12 @@ const (
 	blockSize = 64
 )
 
+// curve is part of the protocol that the clients of 0.5.0 speak. The library deprecates it for new systems, because it does not resist
+// quantum computers.
+//
+//lint:ignore SA1019 another curve would break the exchange with those clients
+var curve = group.P256
+
 var errShare = errors.New("the peer's share is not a point on the curve")
 
 // A Party is one side of one exchange. It is used once.
@@ -35,14 +41,14 @@ type Party struct {
 
 // New starts an exchange. Both sides must use the same id, which must be unique to this exchange.
 func New(password string, id []byte) (*Party, error) {
-	return newParty([]byte(password), nil, id, group.P256.RandomNonZeroScalar(rand.Reader))
+	return newParty([]byte(password), nil, id, curve.RandomNonZeroScalar(rand.Reader))
 }
 
 func newParty(password, channel, id []byte, secret group.Scalar) (*Party, error) {
 	padding := max(0, blockSize-len(prependLen(password))-len(prependLen([]byte(suite)))-1)
 	text := lvCat([]byte(suite), password, make([]byte, padding), channel, id)
-	generator := group.P256.HashToElementNonUniform(text, []byte(suite+"_DST"))
-	share, err := group.P256.NewElement().Mul(generator, secret).MarshalBinary()
+	generator := curve.HashToElementNonUniform(text, []byte(suite+"_DST"))
+	share, err := curve.NewElement().Mul(generator, secret).MarshalBinary()
 	if err != nil {
 		return nil, err
 	}
@@ -60,12 +66,12 @@ func (p *Party) ResponderKey(other []byte) (Key, error) { return p.key(other, ni
 
 // key derives the key from the peer's share and the associated data of both sides.
 func (p *Party) key(other, ownData, otherData []byte, initiator bool) (Key, error) {
-	point := group.P256.NewElement()
+	point := curve.NewElement()
 	// The draft requires rejecting anything but an uncompressed point.
 	if len(other) != len(p.share) || point.UnmarshalBinary(other) != nil || point.IsIdentity() {
 		return nil, errShare
 	}
-	common, err := group.P256.NewElement().Mul(point, p.secret).MarshalBinary()
+	common, err := curve.NewElement().Mul(point, p.secret).MarshalBinary()
 	if err != nil || len(common) != len(p.share) {
 		return nil, errShare
 	}

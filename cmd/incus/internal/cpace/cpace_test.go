@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"encoding/base64"
 	"testing"
-
-	"github.com/cloudflare/circl/group"
 )
 
 func decode(t *testing.T, text string) []byte {
@@ -20,7 +18,7 @@ func decode(t *testing.T, text string) []byte {
 // The values are the draft's test vectors for the suite.
 func TestKeysMatchTheTestVectors(t *testing.T) {
 	side := func(secret string) *Party {
-		scalar := group.P256.NewScalar()
+		scalar := curve.NewScalar()
 		if err := scalar.UnmarshalBinary(decode(t, secret)); err != nil {
 			t.Fatal(err)
 		}
