@@ -95,6 +95,18 @@ func (tx *transaction) accountInstance(i *Instance, n int) {
 	}
 }
 
+// refreshAllocations follows a profile that has appeared or vanished, which instances that are being deleted may still name. The usage
+// must equal that of a member that computes it from a snapshot.
+func (tx *transaction) refreshAllocations(p *Profile) {
+	if !tx.has(FeatureFreshAllocations) {
+		return
+	}
+	for _, i := range instancesByProfile(tx.Txn, p) {
+		tx.accountInstance(i, -1)
+		tx.accountInstance(i, +1)
+	}
+}
+
 // countAllocations adds (n is 1) or removes (n is -1) the allocations of instances of one project.
 func (tx *transaction) countAllocations(n int, all ...*allocation) {
 	var sums []usage // of all pools, and of each

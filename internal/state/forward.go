@@ -153,7 +153,7 @@ func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {
 	switch {
 	case !ok:
 		return nil, ErrNoForward()
-	case !old.hasHash(b.Expect):
+	case old.Hash() != b.Expect:
 		return nil, refuse(api.PreconditionFail)
 	}
 	f, network, err := tx.checkForward(b.Forward)

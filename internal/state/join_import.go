@@ -261,7 +261,7 @@ func (tx *transaction) importSnapshots(b *JoinImport) error {
 
 func (tx *transaction) importForward(f *Forward) error {
 	if old, exists := forwardTable.get(tx.Txn, primary, f.key()); exists {
-		return repeatedImport(old.hasHash(f.Hash()))
+		return repeatedImport(old.Hash() == f.Hash())
 	}
 	_, err := applyForwardCreate(tx, &ForwardCreate{Forward: *f})
 	return err

@@ -1,6 +1,8 @@
 package state
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -126,6 +128,33 @@ func TestRootDisksCountForTheDiskLimit(t *testing.T) {
 	if all, gold := w.s.View().ProjectUse("shop", "disk"), w.s.View().ProjectUse("shop", "disk.gold"); all != 60<<30 || gold != 30<<30 {
 		t.Errorf("it uses %d, on gold %d", all, gold)
 	}
+}
+
+func TestUsageSurvivesASnapshotAfterTheProfileOfADeletedInstanceHasGone(t *testing.T) {
+	t.Parallel()
+	w := newTenant(t, map[string]string{limitDisk: "100GiB"})
+	root := map[string]string{"type": "disk", "path": "/", "pool": "local", "size": "10GiB"}
+	sized := ProfileCreate{Profile: Profile{Project: "shop", Name: "sized", Devices: map[string]map[string]string{"root": root}}}
+	w.must(KindProfileCreate, sized)
+	b := addInstance("a", nil)
+	b.Instance.Profiles, b.Instance.Devices = []string{"sized"}, nil
+	w.withInstances(b)
+	w.must(KindInstanceDelete, InstanceDelete{ID: "a"})
+	requireEqualUsage := func() {
+		t.Helper()
+		var snapshot bytes.Buffer
+		restored := New()
+		if err := errors.Join(w.s.View().Persist(&snapshot), restored.Restore(&snapshot)); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := w.s.View().ProjectUse("shop", "disk"), restored.View().ProjectUse("shop", "disk"); got != want {
+			t.Errorf("it uses %d, and %d after a snapshot", got, want)
+		}
+	}
+	w.must(KindProfileDelete, ProfileDelete{Project: "shop", Name: "sized"})
+	requireEqualUsage()
+	w.must(KindProfileCreate, sized)
+	requireEqualUsage()
 }
 
 func TestInstancesOfAProjectAreCounted(t *testing.T) {

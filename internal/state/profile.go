@@ -209,6 +209,7 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 		return nil, err
 	}
 	profileTable.put(tx, &p)
+	tx.refreshAllocations(&p)
 	tx.emitProfile(&p, "created", nil)
 	return nil, nil
 }
@@ -265,6 +266,7 @@ func applyProfileRename(tx *transaction, b *ProfileRename) (any, error) {
 		i.Profiles[slices.Index(i.Profiles, b.Name)] = b.NewName
 		instanceTable.put(tx, i)
 	}
+	tx.refreshAllocations(&next)
 	tx.renameForSnapshots(p, b.NewName)
 	tx.renameForLosses(p, b.NewName)
 	tx.renameForImages(p, b.NewName)
@@ -303,6 +305,7 @@ func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
 		return nil, err.WithHint("instances have it: %s", strings.Join(users, ", "))
 	}
 	profileTable.drop(tx, p)
+	tx.refreshAllocations(p)
 	tx.replaceInProjectProfiles(p)
 	tx.emitProfile(p, "deleted", nil)
 	return nil, nil

@@ -42,14 +42,3 @@ func (r BackupRepository) hasHash(hash string) bool {
 		return r.Hash() == hash
 	})
 }
-
-func (f Forward) hasHash(hash string) bool {
-	for _, f.Config = range mapForms(f.Config) {
-		for _, f.Ports = range listForms(f.Ports) {
-			if f.Hash() == hash {
-				return true
-			}
-		}
-	}
-	return false
-}

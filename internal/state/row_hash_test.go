@@ -1,10 +1,6 @@
 package state
 
-import (
-	"testing"
-
-	"incusd/api"
-)
+import "testing"
 
 func TestEmptyAndOmittedValuesMatchTheSameHashes(t *testing.T) {
 	type row interface {
@@ -15,7 +11,6 @@ func TestEmptyAndOmittedValuesMatchTheSameHashes(t *testing.T) {
 		{&Instance{}, &Instance{Devices: map[string]map[string]string{}}, &Instance{Devices: map[string]map[string]string{"d": nil}}},
 		{&Image{}, &Image{Profiles: []string{}}, &Image{Profiles: []string{"p"}}},
 		{&BackupRepository{}, &BackupRepository{Config: map[string]string{}}, &BackupRepository{Config: map[string]string{"k": "v"}}},
-		{&Forward{}, &Forward{Config: map[string]string{}, Ports: []api.NetworkForwardPort{}}, &Forward{Ports: make([]api.NetworkForwardPort, 1)}},
 	} {
 		omitted, empty, other := rows[0], rows[1], rows[2]
 		if !omitted.hasHash(empty.Hash()) || !empty.hasHash(omitted.Hash()) || empty.hasHash(other.Hash()) || other.hasHash(empty.Hash()) {
