@@ -36,6 +36,9 @@ func allocated(f func()) int64 {
 }
 
 // A slice leaves up to five times its size as garbage while it grows, which Cost does not count, and each mismatch of types an error.
+// Under the race detector, sync.Pool drops decoders at random.
+//
+//test:norace
 func FuzzCostBoundsTheAllocations(f *testing.F) {
 	for _, item := range []string{`0,`, `{},`, `[0],`, `"a",`, `{"a":"b"},`, `"\"[",`, "\"\xff\xff\","} {
 		f.Add(`[`, item, `0]`)
