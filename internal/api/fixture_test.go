@@ -360,6 +360,8 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	doctor := doctor.New(doctor.Config{
 		ID: b.store.ID, Report: b.health.Report, Contacts: b.health.Contacts, ProbeWrite: b.store.Writable,
 		RoundTrip: b.store.RoundTrip, Peer: b.peer, Now: b.now,
+		Mark:   func(context.Context) (uint64, error) { return b.store.Local().Index(), nil },
+		Digest: func(ctx context.Context, _ uint64) (state.Digest, error) { return b.store.Local().Digest(ctx.Err) },
 		PlanEvacuation: func(ctx context.Context, view *state.View, m *state.Member, mode string) ([]api.ClusterEvacuationStep, error) {
 			return b.server.cfg.Evacuation.PlanOn(ctx, view, m, mode)
 		},
