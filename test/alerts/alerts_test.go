@@ -44,7 +44,7 @@ var causes = map[string]cause{
 	"IncusReplicaDegraded":          {members: 1, labels: `name="db"`, begin: replicateAlone},
 	"IncusInstanceTakenOver":        {members: 2, begin: takeOver},
 	"IncusInstanceUnprotected":      {members: 1, labels: `name="db"`, begin: protectAlone},
-	"IncusInstanceDown":             {members: 1, labels: `name="web"`, begin: killInit},
+	"IncusInstanceDown":             {members: 1, labels: `name="web"`, begin: crashOnce},
 	"IncusInstanceUnhealthy":        {members: 1, labels: `name="web"`, begin: failCheck},
 	"IncusInstanceRestartsOften":    {members: 1, labels: `name="web"`, begin: crashRepeatedly},
 	"IncusBackupFailing":            {members: 1, labels: `subject="db"`, begin: loseRepository},
@@ -210,7 +210,9 @@ func launchTiny(t *testing.T, s *servers.Server, keys ...string) {
 	servers.NeedContainers(t)
 	s.Incus("storage", "create", "local", "dir")
 	s.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
-	s.Incus(append([]string{"profile", "set", "default"}, keys...)...)
+	if len(keys) > 0 {
+		s.Incus(append([]string{"profile", "set", "default"}, keys...)...)
+	}
 	s.Launch("tiny", "web", "--storage", "local")
 }
 
@@ -219,9 +221,13 @@ func failCheck(t *testing.T, all cluster) func() {
 	return func() { all[0].Incus("config", "set", "web", "healthcheck.enabled=false") }
 }
 
-func killInit(t *testing.T, all cluster) func() {
+func killInit(t *testing.T, s *servers.Server, name string) {
+	servers.Must(t, "", nil, "sh", "-c", "kill -KILL "+regexp.MustCompile(`PID: (\d+)`).FindStringSubmatch(s.Incus("info", name))[1])
+}
+
+func crashOnce(t *testing.T, all cluster) func() {
 	launchTiny(t, all[0])
-	servers.Must(t, "", nil, "sh", "-c", "kill -KILL "+regexp.MustCompile(`PID: (\d+)`).FindStringSubmatch(all[0].Incus("info", "web"))[1])
+	killInit(t, all[0], "web")
 	return func() { all[0].Incus("start", "web") }
 }
 

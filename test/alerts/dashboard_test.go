@@ -20,6 +20,8 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 	all[0].Incus("storage", "create", "local", "dir")
 	all[0].Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
 	all[0].Launch("tiny", "c1", "--storage", "local")
+	all[0].Launch("tiny", "crashed", "--storage", "local")
+	killInit(t, all[0], "crashed")
 	all[1].Start()
 	all[1].Join(all[0].Incus("cluster", "add", "-q", "m2"))
 	all[0].Incus("config", "set", "c1", "replication.interval=1h", "replication.failover=auto")
@@ -38,7 +40,7 @@ func TestEachNameIsThereAndEachPanelShowsSomething(t *testing.T) {
 		p.await(t, name+" or "+name+"_bucket")
 	}
 	for _, fact := range []string{
-		"max(incus_cluster_joins_total) == 1", `incus_cluster_tokens{kind="join", status="used"} == 1`, "sum(incus_instances) == 1",
+		"max(incus_cluster_joins_total) == 1", `incus_cluster_tokens{kind="join", status="used"} == 1`, "sum(incus_instances) == 2",
 		`incus_cluster_roles{role="stand-by", status="online"} == 1`, `incus_operations_ended_total{status="success"} > 2`,
 		"incus_cluster_commit_seconds_sum > 0", "min(incus_cluster_disk_write_seconds_sum) > 0", "sum(incus_webhook_delivered_total) > 0",
 		`abs(time() - incus_backup_last_success_timestamp_seconds{subject="c1"}) < 600`,
