@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"incusd/api"
@@ -20,6 +21,7 @@ import (
 // damageMarkers changes the first byte of the marker files in a member's checkpoints and snapshots, and keeps their times.
 func damageMarkers(t *testing.T, s *clustertest.Server, pattern string) {
 	t.Helper()
+	synctest.Wait() // the member may still be renaming or deleting checkpoints
 	files, err := filepath.Glob(filepath.Join(s.Dir(), "storage-pools/local/snapshots", pattern))
 	fixture.Must(t, err)
 	if len(files) == 0 {
