@@ -3,7 +3,6 @@ package failover
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"incusd/api"
@@ -107,7 +106,7 @@ func (o *Owner) Plugged(ctx context.Context, id string) error {
 	if s.Fenced && s.Problem != "" {
 		return errors.New("automatic failover: " + s.Problem)
 	}
-	if o.retiring.Load() && slices.Contains(o.releases(), id) { // a start has stalled since before the shutdown
+	if o.retiring.Load() && o.mayBeReleased(o.cfg.Store.Local().View, id) { // a start has stalled since before the shutdown
 		return api.Errorf(api.Unavailable, "The host is shutting down")
 	}
 	// The record of an instance is dropped once it has another owner, which a stalled start may not have noticed.

@@ -86,10 +86,7 @@ func (o *Owner) pass(ctx context.Context, view *state.View) (busy bool, err erro
 
 // wantsArmed reports whether the lease of an instance should be armed by this member. Only withdrawReleases ends a release.
 func (o *Owner) wantsArmed(view *state.View, r *state.Replication) bool {
-	o.mu.Lock()
-	isReleased := o.released[r.Instance] || r.Phase() == state.PhaseReleased
-	o.mu.Unlock()
-	return r.Owner == o.cfg.Store.ID() && !o.retiring.Load() && !isReleased && view.MayArm(r)
+	return r.Owner == o.cfg.Store.ID() && !o.retiring.Load() && !o.mayBeReleased(view, r.Instance) && view.MayArm(r)
 }
 
 func (o *Owner) needsRecord(view *state.View, r *state.Replication) bool {

@@ -153,6 +153,14 @@ func (o *Owner) releases() []string {
 	return ids
 }
 
+// mayBeReleased reports whether an instance is among the releases.
+func (o *Owner) mayBeReleased(view *state.View, id string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r, ok := view.Replication(id)
+	return o.released[id] || ok && r.Phase() == state.PhaseReleased && r.Owner == o.cfg.Store.ID()
+}
+
 // withdrawReleases ends the releases of an earlier daemon, unless this one is shutting down too. When it has, the local view shows
 // any adoption.
 func (o *Owner) withdrawReleases(ctx context.Context) error {
@@ -201,12 +209,12 @@ func (o *Owner) staysReleased(view *state.View, id string) bool {
 func (o *Owner) reclaim(ctx context.Context, i *state.Instance) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	for slices.Contains(o.releases(), i.ID) {
+	for o.mayBeReleased(o.cfg.Store.Local().View, i.ID) {
 		if ctx.Err() != nil || o.retiring.Load() {
 			return api.Errorf(api.NoQuorum, "Instance %q was left to the holder of its replica at a shutdown, and cannot be taken back now", i.Name).
 				WithHint("it starts when this member has a quorum. If you are sure that it runs nowhere else: incus start --force %s", i.Name)
 		}
-		if o.withdrawReleases(ctx) != nil || slices.Contains(o.releases(), i.ID) {
+		if o.withdrawReleases(ctx) != nil || o.mayBeReleased(o.cfg.Store.Local().View, i.ID) {
 			wait.Sleep(ctx, pollInterval)
 		}
 	}
