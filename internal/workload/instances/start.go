@@ -277,7 +277,7 @@ func (r *runner) reportStart(ctx context.Context, i *state.Instance, event strin
 	return err
 }
 
-// startAgain starts a container that is still wanted after its exit. If that fails, the reconciler goes on as after a boot.
+// startAgain starts a container that is still wanted after its exit. If that fails, the reconciler continues as after a boot.
 func (r *runner) startAgain(ctx context.Context, view *state.View, i *state.Instance, by *api.EventRequestor) error {
 	err := r.start(ctx, view, i, "restarted", by)
 	if err == nil || !r.hasStartFailed(ctx, err) {
