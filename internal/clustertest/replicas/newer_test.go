@@ -2,6 +2,7 @@ package replicas_test
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -121,6 +122,42 @@ func TestRestoreKeepsNoReplicaOfAnIntactOwner(t *testing.T) {
 	})
 }
 
+// rollBackOwner replicates the text "newer", crashes m2, and returns some of its directories to the state from before that.
+func (c replicaCluster) rollBackOwner(dirs ...string) {
+	m2, image := c.Servers()[1], c.T.TempDir()
+	copyDisks := func(from, to string) {
+		for _, dir := range dirs {
+			fixture.Must(c.T, os.RemoveAll(filepath.Join(to, dir)))
+			fixture.Must(c.T, exec.Command("cp", "-a", filepath.Join(from, dir), to).Run())
+		}
+	}
+	copyDisks(m2.Dir(), image)
+	c.write("newer")
+	c.mustSync()
+	c.crash(m2)
+	copyDisks(image, m2.Dir())
+}
+
+func TestHolderKeepsItsReplicaIfOnlyTheOwnersPoolWasRolledBack(t *testing.T) {
+	for _, target := range []string{"", "m1", "m3"} {
+		t.Run("move to "+cmp.Or(target, "nowhere"), func(t *testing.T) {
+			fixture.Virtual(t, func(t *testing.T) {
+				c := newReplicaCluster(t)
+				c.rollBackOwner("storage-pools")
+				c.Servers()[1].MustStart()
+				if target != "" {
+					c.EventuallyWithin(time.Minute, "the move succeeds", func() error { return <-c.beginMove(target, api.InstancePost{}) })
+				}
+				c.awaitSync()
+				c.write("later")
+				c.mustSync()
+				c.recoverKept("m3")
+				c.requireData("kept", "newer")
+			})
+		})
+	}
+}
+
 func TestHolderKeepsItsReplicaIfTheOwnersDisksWereRolledBack(t *testing.T) {
 	for name, comeBack := range map[string]func(c replicaCluster, m1, m2, m3 *clustertest.Server){
 		"restart": func(_ replicaCluster, _, m2, _ *clustertest.Server) { m2.MustStart() },
@@ -139,18 +176,7 @@ func TestHolderKeepsItsReplicaIfTheOwnersDisksWereRolledBack(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				c := newReplicaCluster(t)
 				m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
-				image := t.TempDir()
-				copyDisks := func(from, to string) {
-					for _, dir := range []string{"storage-pools", "transfers"} {
-						fixture.Must(t, os.RemoveAll(filepath.Join(to, dir)))
-						fixture.Must(t, exec.Command("cp", "-a", filepath.Join(from, dir), to).Run())
-					}
-				}
-				copyDisks(m2.Dir(), image)
-				c.write("newer")
-				c.mustSync()
-				c.crash(m2)
-				copyDisks(image, m2.Dir())
+				c.rollBackOwner("storage-pools", "transfers")
 				comeBack(c, m1, m2, m3)
 				c.awaitSync()
 				c.recoverKept("m3")

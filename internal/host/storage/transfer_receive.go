@@ -168,6 +168,9 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 		t.offer.Checkpoints, err = listCheckpoints(ctx, d, p, t.Chain)
 		r.chains.retain(r.Retention, p, t.Chain, t.offer.Checkpoints...)
 	}
+	if err == nil && t.Chain != "" { // what this host has sent as a former owner says nothing about the data that arrive
+		err = removeFile(r.localRoundCountPath(p, t.Chain))
+	}
 	if err == nil && t.SeedChain != "" {
 		err = r.seedFromChain(ctx, t)
 	}

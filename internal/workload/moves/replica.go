@@ -46,9 +46,13 @@ func (g *roundGate) interrupt(ctx context.Context) error {
 // prepareRounds lets the rounds of replication continue beside the transfer of a move. If both go to the same member, a round
 // first sends what the replica lacks, so that the two never write the same snapshot.
 func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundGate, progress func(string)) error {
-	if err := gate.interrupt(ctx); err != nil {
+	if err := gate.pause(ctx); err != nil { // a round that has begun before the move may be waiting for the instance's lock
 		return err
 	}
+	if err := s.cfg.Replicas.ProtectFromRollback(ctx, m.Subject()); err != nil {
+		return err
+	}
+	gate.open()
 	view := s.cfg.Store.Local()
 	r, ok := view.Replication(m.Subject())
 	if !ok || r.Receiver() != m.Target || !view.HasRoundsDuringMoves() {

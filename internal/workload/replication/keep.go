@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -17,9 +16,6 @@ import (
 
 // KeepPath is where an owner posts a KeepCall, for Service.ReceiveKeep.
 const KeepPath = "/internal/replication/keep"
-
-// clockSlack is how far the holder's clock may be ahead of the owner's.
-const clockSlack = time.Minute
 
 // A KeepCall asks the receiver of the rounds to keep its replica as a diverged copy, because the next round may destroy data.
 type KeepCall struct {
@@ -62,25 +58,23 @@ func (s *Service) protectNewerReplicas(ctx context.Context, view *state.View, r 
 	if err := s.reviewOwnCheckpoints(ctx, view, r); err != nil {
 		return err
 	}
-	awaitsReview := r.AwaitsReview(r.Receiver())
-	// While the daemon was down, this member's disks may have been rolled back.
-	isFirstSinceStart := !r.LacksFirstRound() && r.Last.CapturedAt.Before(s.started.Add(clockSlack))
-	if !awaitsReview && !isFirstSinceStart {
-		return nil
+	if err := s.protectFromRollback(ctx, view, r); err != nil || !r.AwaitsReview(r.Receiver()) {
+		return err
 	}
 	chains, err := s.chainsOf(ctx, view, r.Instance)
 	if err != nil {
 		return err
 	}
-	isRolledBack := func(c localChain) bool { return c.Round > 0 && c.Round < r.Last.Number }
-	if !awaitsReview && !slices.ContainsFunc(chains, isRolledBack) {
-		return nil
-	}
+	return s.askToKeepUnknown(ctx, view, r, chains)
+}
+
+// askToKeepUnknown has the receiver keep its replica unless that consists of checkpoints of the given chains.
+func (s *Service) askToKeepUnknown(ctx context.Context, view *state.View, r *state.Replication, known []localChain) error {
 	call := KeepCall{Instance: r.Instance, Epoch: r.Epoch, Cause: api.DivergedByRestore}
-	for _, c := range chains {
+	for _, c := range known {
 		call.Known = append(call.Known, c.Known...)
 	}
-	err = s.askToKeep(ctx, view, r, call)
+	err := s.askToKeep(ctx, view, r, call)
 	if errors.Is(err, api.NotFound) && !view.Has(state.FeatureKeptReplicas) { // a holder of release 0.5.0 cannot tell
 		return nil
 	}

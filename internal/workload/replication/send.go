@@ -265,10 +265,17 @@ func (s *Service) send(ctx context.Context, id string, o roundOptions) (
 	out.Progress, out.Verify, out.Retention = s.countProgress(r, o.progress), o.verify, o.seeds
 	holder, _ := view.Member(r.Receiver())
 	conn, err := s.dial(ctx, holder, RoundPath, call)
-	if err == nil {
-		result, err = s.transfer(ctx, conn, id, out)
+	if err != nil {
+		return r, out, result, err
 	}
-	return r, out, result, err
+	if result, err = s.transfer(ctx, conn, id, out); err != nil || result.Unchanged {
+		return r, out, result, err
+	}
+	// The holder commits the round in any case, and a full pool must not end the replication.
+	if err := s.countRound(context.WithoutCancel(ctx), view, id); err != nil {
+		s.cfg.Log.Warn("cannot record a round in the storage pool; retrying after the next round", "id", id, "err", err)
+	}
+	return r, out, result, nil
 }
 
 // ErrHolderOffline refuses a round or a promotion that needs an offline member.

@@ -26,6 +26,8 @@ type Storage interface {
 	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error
 	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
 	ReadChain(ctx context.Context, p storage.Pool, chain string) (storage.Chain, error)
+	CountRound(ctx context.Context, p storage.Pool, chain string) error
+	IsRolledBack(ctx context.Context, p storage.Pool, chain string) (bool, error)
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	DeleteCheckpoints(ctx context.Context, p storage.Pool, chain string, keep uint64) error

@@ -71,6 +71,12 @@ func (m *Host) ReadChain(context.Context, storage.Pool, string) (storage.Chain, 
 	return storage.Chain{}, nil
 }
 
+// CountRound does nothing.
+func (m *Host) CountRound(context.Context, storage.Pool, string) error { return nil }
+
+// IsRolledBack finds no rollback.
+func (m *Host) IsRolledBack(context.Context, storage.Pool, string) (bool, error) { return false, nil }
+
 // Stamp returns a checksum of a volume's Content.
 func (m *Host) Stamp(_ context.Context, _ storage.Pool, v storage.Volume) (uint64, error) {
 	m.mu.Lock()
