@@ -189,6 +189,16 @@ func TestAutostartFalseEndsTheWishOnlyAtABoot(t *testing.T) {
 	})
 }
 
+func TestAutostartFalseEndsTheOutageOfACrashAtABoot(t *testing.T) {
+	withScene(t, api.ConfigMap{"boot.autostart": "false"}, func(s scene) {
+		s.Server.Containers.Crash(s.id)
+		fixture.RequireWarning(s.Cluster, state.WarnCrashed, api.WarningNew)
+		s.boot()
+		s.stayStopped()
+		s.requireNoOutage()
+	})
+}
+
 func TestFencedContainerIsAnOutageOnItsMember(t *testing.T) {
 	withScene(t, api.ConfigMap{state.ReplicationInterval: "1m", state.ReplicationFailover: "auto"}, func(s scene) {
 		s.EventuallyWithin(3*time.Minute, "it is protected", func() error {

@@ -75,7 +75,8 @@ func (h *host) bootEvent(view *state.View, i *state.Instance) eventKind {
 	autostart, isSet := api.ParseBool(config["boot.autostart"])
 	record := h.journal.get(i.ID)
 	switch {
-	case !isSet, autostart == i.Running, i.Phase != state.InstanceCreated, i.Operation().Kind != "":
+	case !isSet, i.Phase != state.InstanceCreated, i.Operation().Kind != "":
+	case autostart && i.Running, !autostart && !i.IsWanted(): // a crashed container is wanted, although its row does not say Running
 	case isEvacuated(view, i), h.mayHaveLeft(i.ID), view.AwaitsStartAfterPromotion(i):
 	case !autostart:
 		return eventStopped
