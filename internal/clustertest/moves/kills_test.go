@@ -99,6 +99,23 @@ func TestPlannedWorkWaitsForAContainerThatSaves(t *testing.T) {
 	})
 }
 
+func TestFilesCanBeReadWhileAMoveWaitsForTheShutdown(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newEvacuationCluster(t, nil)
+		c.launch("db", "m2", withKey("boot.autostart", "false"))
+		fixture.SlowShutdowns(c.m2, 5*time.Minute)
+		op := c.poll(c.begin(plannedStops["move"], nil), 10)
+		begun := time.Now()
+		err := c.m1.Do(c.Context(), "GET", "/1.0/instances/db/files?path=/no-such-file", nil, nil)
+		if took := time.Since(begun); !errors.Is(err, api.NotFound) || took > 5*time.Second {
+			t.Errorf("after %v, the result is %v", took, err)
+		}
+		if op = c.poll(op, 330); op.StatusCode != api.Success {
+			t.Errorf("the result of the move is %+v", op)
+		}
+	})
+}
+
 func (c *evacuationCluster) maintenanceOf(s *clustertest.Server) string {
 	m, _ := c.current().MemberByName(s.Host)
 	return string(m.Maintenance)

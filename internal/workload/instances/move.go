@@ -234,8 +234,8 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 			return err
 		}
 	}
-	d := &departure{runner: r, view: view, row: i, req: req, by: by, release: func() {}}
-	defer func() { d.release() }()
+	d := &departure{runner: r, view: view, row: i, req: req, by: by}
+	defer d.admitSessions()
 	r.admitRounds()
 	err = mover.Move(ctx, moves.Request{
 		Begin: draftMove(view, i, req), By: by, Progress: progress.Under(progressCopy), Precopy: isActive(status), Stop: d.stop,
@@ -249,7 +249,7 @@ func (r *runner) move(ctx context.Context, mover *moves.Service, req MoveRequest
 		r.cfg.Log.Warn("cannot restore the size of a root disk after its move has failed", "instance", i.Name, "project", i.Project, "err", failure)
 	}
 	if d.halted && r.op.forced.Err() == nil {
-		d.release()
+		d.admitSessions()
 		if failure := d.restart(); failure != nil {
 			r.cfg.Log.Warn("cannot start an instance after its move has failed", "instance", i.Name, "project", i.Project, "err", failure)
 		}
@@ -266,18 +266,15 @@ type departure struct {
 	by   *api.EventRequestor
 	// halted says that the move has asked the container to shut down.
 	halted bool
-	// release admits file sessions again.
+	// release is nil unless file sessions are kept out.
 	release func()
 }
 
 // stop ends all writes to the root volume. The desired power state stays, so the container is started wherever the move ends.
 func (d *departure) stop(ctx context.Context) error {
-	release, err := d.sessions.keepOut(ctx, d.id)
-	if err != nil {
-		err = api.Errorf(api.Conflict, "Instance %q has an open file session", d.row.Name).WithHint("end the file transfer or mount, and repeat the move")
-		return cmp.Or(context.Cause(ctx), err)
+	if err := d.keepOutSessions(ctx); err != nil {
+		return err
 	}
-	d.release = release
 	status, err := d.status(d.id)
 	if err != nil {
 		return err
@@ -295,13 +292,33 @@ func (d *departure) stop(ctx context.Context) error {
 		if d.req.OnStop != nil {
 			d.req.OnStop()
 		}
+		d.admitSessions() // the shutdown may take minutes, and the sessions that open meanwhile end with the container
 		if err := d.set.halt(ctx, d.op, d.row, config, d.order()); err != nil {
 			return err
 		}
 		d.unplug(ctx)
+		if err := d.keepOutSessions(ctx); err != nil {
+			return err
+		}
 	}
 	d.op.departed.Store(true)
 	return nil
+}
+
+func (d *departure) keepOutSessions(ctx context.Context) (err error) {
+	if d.release, err = d.sessions.keepOut(ctx, d.id); err != nil {
+		err = api.Errorf(api.Conflict, "Instance %q has an open file session", d.row.Name).
+			WithHint("end the file transfer or mount, and repeat the move")
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
+}
+
+func (d *departure) admitSessions() {
+	if d.release != nil {
+		d.release()
+		d.release = nil
+	}
 }
 
 func (d *departure) order() stopOrder {
