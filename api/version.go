@@ -93,6 +93,9 @@ var extensions = [][]string{
 	{ // RemoteCopyPost.Verify, which Incus does not have.
 		"migration_verify",
 	},
+	{ // The target of a move between clusters compares the attached volumes, which Incus does not do.
+		"migration_compare_volumes",
+	},
 	{ // Application containers. Incus does not have the last two.
 		"instance_oci", "instance_oci_entrypoint", "oci_network_config", "instance_last_exit", "console_log_follow",
 	},

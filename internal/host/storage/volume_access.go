@@ -49,6 +49,21 @@ func (m *Manager) Stamp(ctx context.Context, p Pool, v Volume) (stamp uint64, er
 	return stamp, err
 }
 
+// Digest reads a whole file system volume, and returns a checksum that its copies on any host have too; see compare.Digest.
+func (m *Manager) Digest(ctx context.Context, p Pool, v Volume) (digest uint64, err error) {
+	if err := v.validate(); err != nil {
+		return 0, err
+	}
+	err = m.usePool(ctx, p, func(d driver) error {
+		path, err := m.openContent(ctx, d, p, v)
+		if err == nil {
+			digest, err = compare.Digest(ctx, compare.Tree{Path: path})
+		}
+		return err
+	})
+	return digest, err
+}
+
 // requireVolume fails with api.NotFound if a volume is missing. The caller holds the volume's lock.
 func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error {
 	location, found, err := d.FindVolume(ctx, p, v)

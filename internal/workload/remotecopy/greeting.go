@@ -10,8 +10,12 @@ import (
 	"incusd/bounded"
 )
 
-// version is that of the dialogue, including the transfer on the data socket.
-const version = 1
+// The versions of the dialogue, including the transfer on the data socket.
+const (
+	version = 1
+	// versionWithDigests lets the target of an instance ask for the digests of its volumes.
+	versionWithDigests = 2
+)
 
 // The roles of the two servers.
 const (

@@ -34,6 +34,7 @@ import (
 type Storage interface {
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
 	Stamp(ctx context.Context, p storage.Pool, v storage.Volume) (uint64, error)
+	Digest(ctx context.Context, p storage.Pool, v storage.Volume) (uint64, error)
 }
 
 // Config has the dependencies of a Service. All are required.

@@ -39,9 +39,11 @@ const (
 
 // A message follows the greeting on the control socket. One without fields is a heartbeat.
 type message struct {
-	// Offer is the source's only message.
+	// Offer is the source's first message.
 	Offer *offer `json:"offer,omitempty"`
-	// Committed is the target's only message: the copy is complete and on disk.
+	// Digests is the target's answer to the offer of an instance, and then the source's answer to that.
+	Digests *digests `json:"digests,omitempty"`
+	// Committed is the target's last message: the copy is complete and on disk.
 	Committed bool `json:"committed,omitempty"`
 	// Intent accompanies Committed if the target's request shows that the transfer is a move, or that it is a copy.
 	Intent string `json:"intent,omitempty"`
@@ -78,8 +80,9 @@ func (t Task) Run(ctx context.Context, link Link, progress func(string)) error {
 		defer release()
 	}
 	s := &session{
-		own: greeting{Versions: []int{version}, Role: t.role, Kind: t.kind}, link: link, progress: progress,
-		greeted: make(chan struct{}), committed: make(chan struct{}), closed: make(chan struct{}), offers: make(chan *offer, 1),
+		own: greeting{Versions: []int{version, versionWithDigests}, Role: t.role, Kind: t.kind}, link: link, progress: progress,
+		greeted: make(chan struct{}), committed: make(chan struct{}), closed: make(chan struct{}),
+		offers: make(chan *offer, 1), digests: make(chan *digests, 1),
 	}
 	work, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
@@ -133,8 +136,11 @@ type session struct {
 	// disconnected or gone silent.
 	greeted, committed, closed chan struct{}
 	offers                     chan *offer
+	digests                    chan *digests
 	foreign                    atomic.Bool
 	reported                   sync.Once
+	// hasDigests says that the peer supports versionWithDigests. It may be read once greeted is closed.
+	hasDigests bool
 	// failedFirst is set by fail.
 	failedFirst bool
 	// targetIntent is message.Intent. The source may read it once committed is closed.
@@ -262,6 +268,7 @@ func (s *session) handleGreeting(data []byte) error {
 	}
 	err := s.own.check(peer)
 	if err == nil {
+		s.hasDigests = slices.Contains(peer.Versions, versionWithDigests)
 		close(s.greeted)
 	}
 	return err
@@ -281,6 +288,8 @@ func (s *session) handleMessage(data []byte) error {
 		close(s.committed)
 	case m.Offer != nil && len(s.offers) == 0:
 		s.offers <- m.Offer
+	case m.Digests != nil && len(s.digests) == 0:
+		s.digests <- m.Digests
 	}
 	return nil
 }

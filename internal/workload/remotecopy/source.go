@@ -43,6 +43,9 @@ func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap 
 		if err := session.send(message{Offer: o}); err != nil {
 			return err
 		}
+		if err := s.serveDigests(ctx, session, view.View, row); err != nil {
+			return err
+		}
 		req := transferconn.CopyRequest{Snapshot: idOf(snap), AllowInconsistent: post.AllowInconsistent, Verify: post.Verify}
 		return s.cfg.Instances.Serve(ctx, session.data, i.ID, req, withSnapshots, session.progress)
 	}), nil

@@ -92,6 +92,13 @@ func (r instanceReceiver) create(ctx context.Context, session *session) error {
 	if err != nil {
 		return err
 	}
+	var disks []string
+	if session.targetIntent == api.IntentMove {
+		disks = inheritedDisks(plan.Row, o, r.post.Source.SharedDisks)
+	}
+	if err := r.compareVolumes(ctx, session, view.View, plan.Row, disks); err != nil {
+		return err
+	}
 	target := storage.Target{Pool: plan.Pool, Volume: plan.Volume, Snapshots: o.copies(plan.Snapshots)}
 	return r.cfg.Instances.Import(ctx, plan, r.by, func() error {
 		_, err := r.receive(ctx, session, target)
@@ -102,6 +109,9 @@ func (r instanceReceiver) create(ctx context.Context, session *session) error {
 func (r instanceReceiver) refresh(ctx context.Context, session *session) error {
 	o, view, err := r.await(ctx, session)
 	if err != nil {
+		return err
+	}
+	if err := r.compareVolumes(ctx, session, view.View, r.existing, nil); err != nil {
 		return err
 	}
 	a := r.archive(view.View, o)

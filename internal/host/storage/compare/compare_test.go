@@ -95,6 +95,32 @@ func twoTrees(t *testing.T) (source, copy Tree) {
 	return source, copy
 }
 
+func TestDigestIsThatOfACopyUntilItsContentChanges(t *testing.T) {
+	for name, change := range map[string]func(top string) error{
+		"content": func(top string) error { return overwrite(filepath.Join(top, "a/b/data"), readSize+1, []byte("other")) },
+		"name":    func(top string) error { return os.Rename(filepath.Join(top, "a/b"), filepath.Join(top, "a/c")) },
+		"mode":    func(top string) error { return os.Chmod(filepath.Join(top, "z"), 0o755) },
+		"link": func(top string) error {
+			return errors.Join(os.Remove(filepath.Join(top, "link")), os.Symlink("a/c", filepath.Join(top, "link")))
+		},
+	} {
+		source, copy := twoTrees(t)
+		digest := func(tree Tree) uint64 {
+			digest, err := Digest(t.Context(), tree)
+			must(t, err)
+			return digest
+		}
+		must(t, os.Chtimes(filepath.Join(copy.Path, "a/b/data"), time.Time{}, time.Unix(1, 0)))
+		if digest(source) != digest(copy) {
+			t.Fatal("a copy has another digest")
+		}
+		must(t, change(copy.Path))
+		if digest(source) == digest(copy) {
+			t.Errorf("a change of the %s keeps the digest", name)
+		}
+	}
+}
+
 // keepingTime calls change, and then restores the modification time of a path.
 func keepingTime(path string, change func() error) error {
 	var s unix.Stat_t

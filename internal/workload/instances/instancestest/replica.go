@@ -86,3 +86,8 @@ func (m *Host) Stamp(_ context.Context, _ storage.Pool, v storage.Volume) (uint6
 
 // CheckIntact finds no damage.
 func (m *Host) CheckIntact(context.Context, storage.Source) error { return nil }
+
+// Digest is Stamp.
+func (m *Host) Digest(ctx context.Context, p storage.Pool, v storage.Volume) (uint64, error) {
+	return m.Stamp(ctx, p, v)
+}

@@ -64,7 +64,7 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 	if err := m.checkSource(ctx, f.stateless); err != nil {
 		return err
 	}
-	if err := m.checkVolumes(ctx, f.target); err != nil {
+	if err := m.checkVolumes(ctx); err != nil {
 		return err
 	}
 	m.keepIdentity()
@@ -116,36 +116,21 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 	return nil
 }
 
-// checkVolumes refuses a move after which a disk would write to a volume that has only the name of its present one. The disks of profiles
-// and those that the command names are exempt. member is the value of --target. The target itself refuses a missing volume.
-func (m *remoteMove) checkVolumes(ctx context.Context, member string) error {
-	source := m.Source
-	if m.source.Location != "none" { // another member may have a volume of the same name
-		source = source.WithTarget(m.source.Location)
-	}
+// checkVolumes refuses a move after which a disk would write to a volume that has only the name of its present one, if the target
+// cannot compare the two. The disks of profiles and those that the command names are exempt.
+func (m *remoteMove) checkVolumes(ctx context.Context) error {
 	for _, name := range slices.Sorted(maps.Keys(m.source.Devices)) {
 		disk, requested := m.source.Devices[name], m.post.Devices[name]
 		readOnly, _ := api.ParseBool(requested["readonly"])
 		if !isVolumeDisk(disk) || !isVolumeDisk(requested) || readOnly || slices.Contains(m.post.Source.SharedDisks, name) {
 			continue
 		}
-		volume, _, _ := strings.Cut(disk["source"], "/")
-		original, _, err := source.StorageVolume(ctx, disk["pool"], volume)
-		var candidates []api.StorageVolume
-		if err == nil {
-			candidates, err = m.target.StorageVolumes(ctx, requested["pool"], false)
-		}
-		if err != nil && !errors.Is(err, api.NotFound) {
+		server, _, err := m.Target.Server(ctx)
+		if err != nil || slices.Contains(server.APIExtensions, "migration_compare_volumes") {
 			return err
 		}
-		for _, v := range candidates {
-			isReachable := member == "" || strings.HasPrefix(member, "@") || member == v.Location
-			if v.Name == volume && isReachable && !instanceops.IsRemoteCopy(&v, original) {
-				return api.Errorf(api.Conflict, "The target's volume %q is not known to be a copy of the instance's", volume).
-					WithHint("copy the instance's volume there under another name, and add -d %s,source=VOLUME; or use the target's as it is, "+
-						"with -d %[1]s,source=%s", name, disk["source"])
-			}
-		}
+		return api.Errorf(api.Conflict, "The target runs an earlier release, which cannot compare its volume %q with the instance's", disk["source"]).
+			WithHint("stop the instance, update that volume with incus storage volume copy --refresh, and add -d %s,source=%s", name, disk["source"])
 	}
 	return nil
 }

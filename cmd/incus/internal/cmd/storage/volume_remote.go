@@ -12,7 +12,6 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/cmd/incus/internal/instanceops"
 )
 
 // A remoteVolumeCopy is a prepared copy of a volume to another remote.
@@ -53,26 +52,7 @@ func copyVolumeToRemote(ctx context.Context, a *cli.App, from, volume, to, name 
 	if err == nil {
 		err = r.transfer(ctx, api.IntentCopy)
 	}
-	if err == nil && !strings.Contains(volume, "/") {
-		if err := r.recordOrigin(ctx); err != nil {
-			a.Warnf("a move of an instance will not recognize the copy: %v", err)
-		}
-	}
 	return a.ReportSuccess(err, "Storage volume copied successfully!")
-}
-
-// recordOrigin marks the target's volume as a copy of the source's.
-func (r remoteVolumeCopy) recordOrigin(ctx context.Context) error {
-	original, _, err := r.Source.StorageVolume(ctx, r.source.Pool, r.source.Name)
-	if err != nil {
-		return err
-	}
-	copied, etag, err := r.Target.StorageVolume(ctx, r.pool, r.post.Name)
-	if err != nil || instanceops.IsRemoteCopy(copied, original) {
-		return err
-	}
-	instanceops.MarkRemoteCopy(copied, original)
-	return r.Target.UpdateStorageVolume(ctx, r.pool, r.post.Name, copied.StorageVolumePut, etag)
 }
 
 // moveVolumeToRemote copies an unused volume to another remote, and then deletes it.
