@@ -63,7 +63,7 @@ func (s *Server) instanceRefresh(c *call, view *raftstore.View, from, i *state.I
 
 // forwardCopy forwards a copy or a refresh to a member, unless err is set, or the member might let the copy write to its source's volumes.
 func (s *Server) forwardCopy(c *call, m *state.Member, from *state.Instance, post api.InstancesPost, err error) (reply, error) {
-	if err != nil || m.Has(state.FeatureCopiedVolumes) || s.cfg.Store.BuildKnows(m.ID) >= int(state.FeatureCopiedVolumes) {
+	if err != nil || s.guardsVolumes(m) {
 		return s.forward(c, m), err
 	}
 	for name, disk := range from.Devices {
@@ -76,6 +76,11 @@ func (s *Server) forwardCopy(c *call, m *state.Member, from *state.Instance, pos
 		}
 	}
 	return s.forward(c, m), nil
+}
+
+// guardsVolumes reports whether a member is known to keep a new instance off volumes that are not meant for it.
+func (s *Server) guardsVolumes(m *state.Member) bool {
+	return m.Has(state.FeatureCopiedVolumes) || s.cfg.Store.BuildKnows(m.ID) >= int(state.FeatureCopiedVolumes)
 }
 
 // copySource returns the source instance of a copy into a project. For a snapshot, the instance has that one's settings.

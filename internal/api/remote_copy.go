@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
@@ -140,7 +141,9 @@ func (s *Server) instanceFromRemote(c *call, view *raftstore.View, project strin
 		m, err = s.remoteOwner(c, view, existing)
 	} else {
 		existing = nil
-		m, err = s.placeLaunch(c, view, launch)
+		if m, err = s.placeLaunch(c, view, launch); err == nil && m != nil {
+			err = s.checkComparesVolumes(m, post)
+		}
 	}
 	if err != nil || m != nil {
 		return s.forward(c, m), err
@@ -160,6 +163,20 @@ func (s *Server) instanceFromRemote(c *call, view *raftstore.View, project strin
 		r.release(c.Context())
 	}
 	return rep, err
+}
+
+// checkComparesVolumes refuses to forward a move from another cluster to a member that might attach an old or unrelated volume.
+func (s *Server) checkComparesVolumes(m *state.Member, post api.InstancesPost) error {
+	if isMove := post.Config["volatile.uuid"] != ""; !isMove || s.guardsVolumes(m) {
+		return nil
+	}
+	for name, disk := range post.Devices {
+		if state.IsWritableVolumeDevice(disk) && !slices.Contains(post.Source.SharedDisks, name) {
+			return api.Errorf(api.UpgradeUnfinished, "The member %q may run a release that does not compare the volumes of a move", m.Name).
+				WithHint("finish the upgrade, or use the target's volume as it is, with -d %s,source=%s", name, disk["source"])
+		}
+	}
+	return nil
 }
 
 // volumeFromRemote is instanceFromRemote for a custom volume.

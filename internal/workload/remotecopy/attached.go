@@ -41,8 +41,8 @@ func (s *Service) digestDisks(ctx context.Context, view *state.View, i *state.In
 			continue
 		}
 		row, err := view.VolumeFor(i, disk)
-		if err != nil {
-			return nil, err
+		if err != nil { // the disk is optional
+			continue
 		}
 		if _, isRead := byVolume[row.ID]; !isRead {
 			pool, volume, err := s.cfg.Entities.LocalVolume(row)
@@ -126,14 +126,18 @@ func errOtherVolume(i *state.Instance, disk, problem string) error {
 	volume, _ := state.SplitVolume(source)
 	return api.Errorf(api.Conflict, "The target's volume %q %s", volume, problem).
 		WithHint("stop the instance, and replace that volume with incus storage volume copy --refresh, or copy it under another name and add "+
-			"-d %s,source=VOLUME; to use the target's volume as it is, add -d %[1]s,source=%s", disk, source)
+			"-d %s,source=VOLUME; to use the target's volume as it is, use this release's client with -d %[1]s,source=%s", disk, source)
 }
 
 // inheritedDisks returns the disks of a drafted instance that would write to a volume only because it has the name of the source's.
-func inheritedDisks(i *state.Instance, o *offer, chosen []string) []string {
+func inheritedDisks(view *state.View, i *state.Instance, o *offer, chosen []string) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(i.Devices)), func(name string) bool {
 		disk, original := i.Devices[name], o.Instance.Devices[name]
 		isInherited := state.IsVolumeDevice(original) && disk["source"] == original["source"]
-		return !isInherited || !state.IsWritableVolumeDevice(disk) || slices.Contains(chosen, name)
+		if !isInherited || !state.IsWritableVolumeDevice(disk) || slices.Contains(chosen, name) {
+			return true
+		}
+		_, err := view.VolumeFor(i, disk)
+		return err != nil // the disk is optional
 	})
 }

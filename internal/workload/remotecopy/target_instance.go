@@ -94,7 +94,7 @@ func (r instanceReceiver) create(ctx context.Context, session *session) error {
 	}
 	var disks []string
 	if session.targetIntent == api.IntentMove {
-		disks = inheritedDisks(plan.Row, o, r.post.Source.SharedDisks)
+		disks = inheritedDisks(view.View, plan.Row, o, r.post.Source.SharedDisks)
 	}
 	if err := r.compareVolumes(ctx, session, view.View, plan.Row, disks); err != nil {
 		return err
