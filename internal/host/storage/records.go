@@ -41,7 +41,11 @@ func recordPath(dir, key string) string { return filepath.Join(dir, strings.Repl
 // or slow record directory delays no operation on one.
 func (m *Manager) withRecords(ctx context.Context, p Pool, create bool, op func(d driver, dir string) error) error {
 	return m.usePool(ctx, p, func(d driver) error {
-		defer m.records.Lock(p.Name)()
+		unlock, err := m.records.LockContext(ctx, p.Name)
+		if err != nil {
+			return err
+		}
+		defer unlock()
 		dir, err := d.RecordDir(ctx, p, create)
 		if err != nil || dir == "" {
 			return err

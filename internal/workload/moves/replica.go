@@ -49,8 +49,10 @@ func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundG
 	if err := gate.pause(ctx); err != nil { // a round that has begun before the move may be waiting for the instance's lock
 		return err
 	}
-	if err := s.cfg.Replicas.ProtectFromRollback(ctx, m.Subject()); err != nil {
-		return err
+	for _, id := range usersOf(s.cfg.Store.Local().View, m) {
+		if err := s.cfg.Replicas.ProtectFromRollback(ctx, id); err != nil {
+			return err
+		}
 	}
 	gate.open()
 	view := s.cfg.Store.Local()

@@ -5,14 +5,16 @@ import (
 	"slices"
 	"time"
 
+	"incusd/api"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
 
 // clockSlack is how far the holder's clock may be ahead of the owner's.
 const clockSlack = time.Minute
 
-// ProtectFromRollback precedes the move of an instance of this member, whose new owner could not tell that the data are older than
-// the replica. The caller has paused the rounds.
+// ProtectFromRollback precedes the move of an instance of this member, or of one of its volumes. Afterwards nothing would show that the
+// data are older than the replica.
 func (s *Service) ProtectFromRollback(ctx context.Context, id string) error {
 	view := s.cfg.Store.Local().View
 	r, ok := view.Replication(id)
@@ -24,23 +26,19 @@ func (s *Service) ProtectFromRollback(ctx context.Context, id string) error {
 
 // protectFromRollback has the holder keep its replica if the owner's disks have returned to a state from before the last round.
 func (s *Service) protectFromRollback(ctx context.Context, view *state.View, r *state.Replication) error {
-	if r.Last == nil || r.Holder == "" {
+	if r.Holder == "" {
 		return nil
 	}
 	r = r.Interim() // a next holder lacks that round
-	isPoolRolledBack, err := s.isPoolRolledBack(ctx, view, r.Instance)
-	if err != nil {
+	switch rolledBack, err := s.rolledBackChains(ctx, view, r); {
+	case err != nil:
 		return err
-	}
-	if isPoolRolledBack {
-		// The indexes in the state directory are newer than the volumes, so no checkpoint counts as known.
-		if err := s.askToKeepUnknown(ctx, view, r, nil); err != nil {
-			return err
-		}
-		return s.countRound(ctx, view, r.Instance)
+	case len(rolledBack) > 0:
+		return s.keepAfterPoolRollback(ctx, view, r, rolledBack)
 	}
 	// A rollback that includes the state directory takes a restart of the daemon.
-	if !r.Last.CapturedAt.Before(s.started.Add(clockSlack)) {
+	isFirstSinceStart := r.Last != nil && r.Last.CapturedAt.Before(s.started.Add(clockSlack))
+	if _, condition := view.UnavailablePool(r, r.Owner); !isFirstSinceStart || condition.IsUnavailable() {
 		return nil
 	}
 	chains, err := s.chainsOf(ctx, view, r.Instance)
@@ -51,31 +49,52 @@ func (s *Service) protectFromRollback(ctx context.Context, view *state.View, r *
 	return s.askToKeepUnknown(ctx, view, r, chains)
 }
 
-func (s *Service) isPoolRolledBack(ctx context.Context, view *state.View, id string) (bool, error) {
-	i, _ := view.Instance(id)
+// rolledBackChains returns the chains of the owner's volumes whose pool was rolled back, without their checkpoints. It skips an
+// unavailable pool, from which neither a round nor a move reads.
+func (s *Service) rolledBackChains(ctx context.Context, view *state.View, r *state.Replication) (chains []localChain, err error) {
+	i, _ := view.Instance(r.Instance)
 	for _, v := range view.ReplicaVolumesOf(i) {
+		if row, ok := view.Pool(v.Pool); ok && row.Members[r.Owner].PoolCondition().IsUnavailable() {
+			continue
+		}
 		pool, err := s.cfg.Pool(v.Pool)
 		if err != nil {
-			return false, err
+			return nil, err
 		}
-		if isRolledBack, err := s.cfg.Storage.IsRolledBack(ctx, pool, state.ReplicaChain(id, v.Parent)); err != nil || isRolledBack {
-			return isRolledBack, err
+		isRolledBack, err := s.cfg.Storage.IsRolledBack(ctx, pool, state.ReplicaChain(r.Instance, v.Parent))
+		if err != nil {
+			return nil, err
+		}
+		if isRolledBack {
+			chains = append(chains, localChain{parent: v.Parent, pool: pool})
 		}
 	}
-	return false, nil
+	return chains, nil
 }
 
-// countRound records in the owner's pools that their earlier states are older than the replica.
-func (s *Service) countRound(ctx context.Context, view *state.View, id string) error {
-	i, _ := view.Instance(id)
-	for _, v := range view.ReplicaVolumesOf(i) {
-		pool, err := s.cfg.Pool(v.Pool)
-		if err != nil {
-			return err
-		}
-		if err := s.cfg.Storage.CountRound(ctx, pool, state.ReplicaChain(id, v.Parent)); err != nil {
+func (s *Service) keepAfterPoolRollback(ctx context.Context, view *state.View, r *state.Replication, rolledBack []localChain) error {
+	if !view.Has(state.FeatureKeptReplicas) {
+		return api.Errorf(api.UpgradeUnfinished, "The pool %q was rolled back, and the newer replica cannot be kept in this store format",
+			rolledBack[0].pool.Name).WithHint("finish the upgrade of the cluster; see incus cluster doctor")
+	}
+	// The indexes in the state directory are newer than the volumes, so no checkpoint counts as known.
+	if err := s.askToKeepUnknown(ctx, view, r, nil); err != nil {
+		return err
+	}
+	for _, c := range rolledBack {
+		if err := s.cfg.Storage.ForgetRound(c.pool, state.ReplicaChain(r.Instance, c.parent)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// markRound records in the owner's pools that their earlier states are older than the replica. The holder commits the round in any
+// case, and a full pool must not end the replication, so a failure is only logged.
+func (s *Service) markRound(ctx context.Context, sources []storage.Source, number uint64) {
+	for _, source := range sources {
+		if err := s.cfg.Storage.MarkRound(ctx, source.Pool, source.Chain, number); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("cannot record a round in the storage pool; retrying after the next round", "pool", source.Pool.Name, "err", err)
+		}
+	}
 }

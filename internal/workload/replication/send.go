@@ -268,14 +268,10 @@ func (s *Service) send(ctx context.Context, id string, o roundOptions) (
 	if err != nil {
 		return r, out, result, err
 	}
-	if result, err = s.transfer(ctx, conn, id, out); err != nil || result.Unchanged {
-		return r, out, result, err
+	if result, err = s.transfer(ctx, conn, id, out); err == nil {
+		s.markRound(ctx, out.Sources, result.Number)
 	}
-	// The holder commits the round in any case, and a full pool must not end the replication.
-	if err := s.countRound(context.WithoutCancel(ctx), view, id); err != nil {
-		s.cfg.Log.Warn("cannot record a round in the storage pool; retrying after the next round", "id", id, "err", err)
-	}
-	return r, out, result, nil
+	return r, out, result, err
 }
 
 // ErrHolderOffline refuses a round or a promotion that needs an offline member.

@@ -26,7 +26,8 @@ type Storage interface {
 	ActivateCheckpoint(ctx context.Context, p storage.Pool, chain string, round uint64, v storage.Volume) error
 	SeedChain(ctx context.Context, p storage.Pool, chain string, v storage.Volume, consume bool) error
 	ReadChain(ctx context.Context, p storage.Pool, chain string) (storage.Chain, error)
-	CountRound(ctx context.Context, p storage.Pool, chain string) error
+	MarkRound(ctx context.Context, p storage.Pool, chain string, round uint64) error
+	ForgetRound(p storage.Pool, chain string) error
 	IsRolledBack(ctx context.Context, p storage.Pool, chain string) (bool, error)
 	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error

@@ -71,8 +71,11 @@ func (m *Host) ReadChain(context.Context, storage.Pool, string) (storage.Chain, 
 	return storage.Chain{}, nil
 }
 
-// CountRound does nothing.
-func (m *Host) CountRound(context.Context, storage.Pool, string) error { return nil }
+// MarkRound does nothing.
+func (m *Host) MarkRound(context.Context, storage.Pool, string, uint64) error { return nil }
+
+// ForgetRound does nothing.
+func (m *Host) ForgetRound(storage.Pool, string) error { return nil }
 
 // IsRolledBack finds no rollback.
 func (m *Host) IsRolledBack(context.Context, storage.Pool, string) (bool, error) { return false, nil }
