@@ -58,7 +58,7 @@ type Rollout struct {
 	// Exited has the IDs of the instances whose exit is the failure. A resumption accepts that they stay stopped.
 	Exited []string `json:"exited,omitempty"`
 
-	// Expected has the containers that were running at the start, by instance ID, unless a user has stopped them since.
+	// Expected has the containers that were running at the start, by instance ID.
 	Expected map[string]Expectation `json:"expected,omitempty"`
 }
 
@@ -115,6 +115,9 @@ type Expectation struct {
 	Settings  string `json:"settings"`
 	Healthy   bool   `json:"healthy,omitempty"`
 	Protected bool   `json:"protected,omitempty"`
+	// Waived says that a user has stopped or paused the container, or accepted its exit, and that it has not run since. Command
+	// version 6 introduced it. Before that, the expectation is deleted instead.
+	Waived bool `json:"waived,omitempty"`
 }
 
 // rolloutKey is the key of the only row.

@@ -69,12 +69,12 @@ func (tx *transaction) pauseRollout(r *Rollout) {
 	}
 }
 
-// acceptExits ends the expectations for the containers whose exit has paused the rollout, unless they were started again.
+// acceptExits waives the expectations for the containers whose exit has paused the rollout, unless they were started again.
 func (tx *transaction) acceptExits(r *Rollout) {
 	r.Expected = maps.Clone(r.Expected)
 	for _, id := range r.Exited {
 		if i, ok := tx.view().Instance(id); ok && !i.Running {
-			delete(r.Expected, id)
+			tx.setWaived(r.Expected, id, true)
 		}
 	}
 }

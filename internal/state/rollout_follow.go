@@ -102,17 +102,31 @@ func (tx *transaction) expectations(down, healthy []string) (all map[string]Expe
 	return all
 }
 
-// followPower ends the expectation for a container that a user has stopped or paused. One that has exited by itself keeps it.
+// followPower waives the expectation for a container that a user has stopped or paused, until the container runs again.
+// One that has exited by itself keeps its expectation.
 func (tx *transaction) followPower(i *Instance, event string) {
 	r, ok := rolloutOf(tx.Txn)
-	if !ok || tx.cmd.Requestor == nil || i.Running && event != "paused" {
+	if !ok {
 		return
 	}
-	if _, isExpected := r.Expected[i.ID]; isExpected {
+	e, isExpected := r.Expected[i.ID]
+	isHalted := tx.cmd.Requestor != nil && (!i.Running || event == "paused")
+	runsAgain := i.Running && (event == "started" || event == "restarted" || event == "resumed")
+	if isExpected && (isHalted && !e.Waived || runsAgain && e.Waived) {
 		r = r.clone()
 		r.Expected = maps.Clone(r.Expected)
-		delete(r.Expected, i.ID)
+		tx.setWaived(r.Expected, i.ID, isHalted)
 		rolloutTable.put(tx, r)
+	}
+}
+
+// setWaived sets Expectation.Waived in a copy of Rollout.Expected.
+func (tx *transaction) setWaived(all map[string]Expectation, instance string, isWaived bool) {
+	if e, ok := all[instance]; ok && tx.has(FeatureIntent) {
+		e.Waived = isWaived
+		all[instance] = e
+	} else if isWaived {
+		delete(all, instance)
 	}
 }
 

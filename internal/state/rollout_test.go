@@ -338,7 +338,12 @@ func TestMemberIsNotHealedDuringItsProbation(t *testing.T) {
 	}
 }
 
-func TestRolloutExpectsAContainerUntilAUserStopsIt(t *testing.T) {
+func (r *Rollout) expects(instance string) bool {
+	e, ok := r.Expected[instance]
+	return ok && !e.Waived
+}
+
+func TestRolloutExpectsAContainerUnlessAUserHasStoppedIt(t *testing.T) {
 	for name, test := range map[string]struct {
 		power            InstancePower
 		byUser, expected bool
@@ -357,8 +362,17 @@ func TestRolloutExpectsAContainerUntilAUserStopsIt(t *testing.T) {
 		} else {
 			w.byCluster(KindInstancePower, test.power)
 		}
-		if _, expected := w.rollout().Expected["i1"]; expected != test.expected || len(first.Expected) != 1 {
+		if expected := w.rollout().expects("i1"); expected != test.expected || !first.expects("i1") {
 			t.Errorf("%s: expected is %t, and the earlier row has %v", name, expected, first.Expected)
+		}
+		for _, event := range []string{"started", "restarted", "resumed"} {
+			w.must(KindInstancePower, InstancePower{ID: "i1", Event: "stopped"})
+			w.must(KindInstancePower, InstancePower{ID: "i1", Running: true}) // this start may still fail
+			early := w.rollout().expects("i1")
+			w.byCluster(KindInstancePower, InstancePower{ID: "i1", Running: true, Event: event})
+			if late := w.rollout().expects("i1"); early || !late {
+				t.Errorf("%s: expected is %t before the event %s, and %t after it", name, early, event, late)
+			}
 		}
 	}
 }
@@ -373,7 +387,7 @@ func TestResumeAcceptsTheExitThatHasPausedTheRollout(t *testing.T) {
 		w.must(KindRolloutReport, report)
 		w.byCluster(KindInstancePower, InstancePower{ID: "i1", Running: isStartedAgain})
 		w.play("resume")
-		if _, expected := w.rollout().Expected["i1"]; expected != isStartedAgain || w.rollout().Exited != nil {
+		if w.rollout().expects("i1") != isStartedAgain || w.rollout().Exited != nil {
 			t.Errorf("started again: %t; the row is %+v", isStartedAgain, w.rollout())
 		}
 	}

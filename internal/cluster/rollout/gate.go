@@ -99,10 +99,10 @@ func containerObstacle(view *state.View, r *state.Rollout, sv, previous survey, 
 	var exited []*state.Instance
 	for _, id := range slices.Sorted(maps.Keys(r.Expected)) {
 		i, exists := view.Instance(id)
-		if !exists || i.Phase == state.InstanceDeleting || isSetAside(view, r, i.MemberID) {
+		expected := r.Expected[id]
+		if !exists || expected.Waived || i.Phase == state.InstanceDeleting || isSetAside(view, r, i.MemberID) {
 			continue
 		}
-		expected := r.Expected[id]
 		if c, _ := sv.container(i); expected.Healthy && c.Health == "" && view.SettingsHash(i) != expected.Settings {
 			expected.Healthy = false // a user has removed its check
 		}

@@ -77,6 +77,22 @@ func TestUserKeyOfAProfileDoesNotOpenTheGate(t *testing.T) {
 	})
 }
 
+func TestContainerThatAUserHasStartedAgainClosesTheGateAgain(t *testing.T) {
+	withCluster(t, 3, func(c *cluster) {
+		id, post := c.launch("web", "m3"), reboot("m2")
+		post.Timeout = "8s"
+		release := c.startUntil(post, "m2", api.RolloutStepEvacuate)
+		for _, action := range []string{"stop", "start"} {
+			c.must(c.Leader().Run(c.Context(), "PUT", "/1.0/instances/web/state", api.InstanceStatePut{Action: action}))
+		}
+		c.host("m3").Containers.Crash(id)
+		release()
+		c.awaitPause("web", "has exited")
+		c.control(api.RolloutResume)
+		c.awaitFinish("m2")
+	})
+}
+
 func TestCanceledUpgradeDoesNotLetHealingStopTheContainersOfABrokenDaemon(t *testing.T) {
 	withCluster(t, 4, func(c *cluster) {
 		c.must(c.Leader().Do(c.Context(), "PATCH", "/1.0", api.ServerPut{Config: api.ConfigMap{"cluster.healing_threshold": "30"}}, nil))
