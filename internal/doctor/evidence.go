@@ -62,7 +62,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 		row := findings.Member{
 			Name: m.Name, ID: m.ID, Address: m.Address, Role: membership.RoleOf(view, m), Voter: view.IsVoter(m.ID), Witness: m.Witness,
 			Offline: m.Offline, Maintenance: string(m.Maintenance), MaintenanceSince: m.MaintenanceSince, Stopping: m.Stopping,
-			ShutDown: m.ShutDown, Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
+			ShutDown: m.ShutDown, AutoEvacuated: m.AutoEvacuation != "", Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
 			MeshPort: m.MeshPeer().UDPPort(), MeshEndpoint: m.Config[state.MeshEndpoint],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,
 			Slow: slow[m.ID], UnknownData: unknown[m.ID], Unhealthy: unhealthy[m.ID], Undelivered: undelivered[m.ID],

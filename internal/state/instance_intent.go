@@ -36,12 +36,23 @@ func (i *Instance) Outage() string {
 	return i.Failure
 }
 
-// OutageOf is Instance.Outage, and includes the shutdown of a member that is not evacuated.
-func (v *View) OutageOf(i *Instance) string {
-	if m, ok := v.Member(i.MemberID); ok && i.Running && m.ShutDown && m.RunsInstances() {
+// OutageOf returns MemberOutage, or else Instance.Outage.
+func (v *View) OutageOf(i *Instance) string { return cmp.Or(v.MemberOutage(i), i.Outage()) }
+
+// MemberOutage says why an instance's member has stopped it although nobody has asked for that; otherwise it is empty.
+func (v *View) MemberOutage(i *Instance) string {
+	m, ok := v.Member(i.MemberID)
+	switch {
+	case !ok || !i.Running:
+	case m.RunsInstances() && m.ShutDown:
 		return "its member " + m.Name + " has shut down"
+	case m.RunsInstances():
+	case m.AutoEvacuation == EvacuatedByHealing:
+		return "healing has evacuated its member " + m.Name
+	case m.AutoEvacuation == EvacuatedAtShutdown:
+		return "its member " + m.Name + " has evacuated itself at a shutdown"
 	}
-	return i.Outage()
+	return ""
 }
 
 // hasCrashed reports whether a container is stopped because its init was killed, or its program has failed.

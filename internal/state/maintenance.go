@@ -1,6 +1,8 @@
 package state
 
 import (
+	"cmp"
+
 	"incusd/api"
 )
 
@@ -12,6 +14,15 @@ const (
 	MaintenanceEvacuating MaintenanceState = "evacuating"
 	MaintenanceEvacuated  MaintenanceState = "evacuated"
 	MaintenanceRestoring  MaintenanceState = "restoring"
+)
+
+// An AutoEvacuation is the cause of an evacuation that nobody has asked for. The containers that it stops are outages.
+type AutoEvacuation string
+
+// The causes of automatic evacuations.
+const (
+	EvacuatedByHealing  AutoEvacuation = "healing"
+	EvacuatedAtShutdown AutoEvacuation = "shutdown"
 )
 
 // The modes in which a member moves instances during its evacuation or restoration. Command version 3 introduced them.
@@ -87,10 +98,10 @@ func applyMemberStopping(tx *transaction, b *MemberStopping) (any, error) {
 
 // MemberMaintenance is the body of "member.maintenance": a member's maintenance state changes from From to
 // To. It is rejected, with the protocol's message, while the opposite operation is in progress. Starting an evacuation
-// or restoration that has already started or finished changes only Mode, so that scripts can be rerun; members with
-// command version 1 reject that. Finishing is idempotent, because both the member that does the work and the leader,
-// which finishes abandoned operations, may report it. The command is rejected with MemberNotFound if there is no such
-// member.
+// or restoration that has already started or finished changes only Mode and Member.AutoEvacuation, so that scripts can be
+// rerun; members with command version 1 reject that. Finishing is idempotent, because both the member that does the work
+// and the leader, which finishes abandoned operations, may report it. The command is rejected with MemberNotFound if there
+// is no such member.
 type MemberMaintenance struct {
 	ID   string           `json:"id"`
 	From MaintenanceState `json:"from,omitempty"`
@@ -125,9 +136,10 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 	case m.Maintenance == b.To && !begins:
 		return nil, nil
 	case begins && m.Maintenance != b.From && tx.has(FeatureMaintenanceModes) && hasBegun(m.Maintenance, b.To):
-		if b.Mode != "" && b.Mode != m.MaintenanceMode {
+		mode, auto := cmp.Or(b.Mode, m.MaintenanceMode), tx.autoEvacuationAfter(m, b)
+		if mode != m.MaintenanceMode || auto != m.AutoEvacuation {
 			m = m.Clone()
-			m.MaintenanceMode = b.Mode
+			m.MaintenanceMode, m.AutoEvacuation = mode, auto
 			memberTable.put(tx, m)
 		}
 		return nil, nil
@@ -139,6 +151,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		return nil, api.Errorf(api.Conflict, "Cluster member %q is being upgraded", m.Name)
 	}
 	m = m.Clone()
+	m.AutoEvacuation = tx.autoEvacuationAfter(m, b)
 	m.Maintenance, m.MaintenanceSince = b.To, tx.now
 	if begins {
 		m.MaintenanceMode = b.Mode
@@ -149,6 +162,23 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		tx.emit(action, source("/1.0/cluster/members", m.Name), nil)
 	}
 	return nil, nil
+}
+
+// autoEvacuationAfter returns Member.AutoEvacuation after a valid command. A user who repeats an automatic evacuation
+// accepts its stops.
+func (tx *transaction) autoEvacuationAfter(m *Member, b *MemberMaintenance) AutoEvacuation {
+	evacuates := b.To == MaintenanceEvacuating
+	switch {
+	case !tx.has(FeatureIntent), b.To == "":
+		return ""
+	case b.Heal:
+		return EvacuatedByHealing
+	case evacuates && (tx.cmd.Requestor != nil || tx.view().rolloutEvacuates(m.ID)):
+		return ""
+	case evacuates && m.Maintenance == "":
+		return EvacuatedAtShutdown
+	}
+	return m.AutoEvacuation
 }
 
 // hasBegun reports whether the evacuation or restoration that begins with the state to is in progress or done.

@@ -93,6 +93,9 @@ type Member struct {
 	MaintenanceSince time.Time        `json:"maintenance_since,omitzero"`
 	// MaintenanceMode is MemberMaintenance.Mode of the evacuation.
 	MaintenanceMode string `json:"maintenance_mode,omitempty"`
+	// AutoEvacuation is empty unless the member is in a maintenance that no user or rollout has asked for. It is set from command
+	// version 6 on.
+	AutoEvacuation AutoEvacuation `json:"auto_evacuation,omitempty"`
 	// Stopping is set by a member that is about to stop, and unset at its next start. Another member that can do so
 	// takes over its database role.
 	Stopping bool `json:"stopping,omitempty"`

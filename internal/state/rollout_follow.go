@@ -74,7 +74,12 @@ func (tx *transaction) followReturn(m *Member) {
 // RolloutForbidsOutage reports whether a rollout is evacuating a member, and must not stop its instances.
 func (v *View) RolloutForbidsOutage(member string) bool {
 	r, ok := v.Rollout()
-	return ok && !r.AllowOutage && r.Step == api.RolloutStepEvacuate && r.Turn().Member == member
+	return ok && !r.AllowOutage && v.rolloutEvacuates(member)
+}
+
+func (v *View) rolloutEvacuates(member string) bool {
+	r, ok := v.Rollout()
+	return ok && r.Step == api.RolloutStepEvacuate && r.Turn().Member == member
 }
 
 // SettingsHash identifies what users have configured for an instance. A move does not change it, and neither do the keys

@@ -1,7 +1,10 @@
 package intent_test
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -45,7 +48,7 @@ func (s scene) outages() (all string) {
 func (s scene) requireOutage(name, cause string) {
 	s.t.Helper()
 	var now api.InstanceState
-	fixture.Must(s.t, s.Server.Do(s.Context(), "GET", "/1.0/instances/"+name+"/state", nil, &now))
+	fixture.Must(s.t, s.Servers()[0].Do(s.Context(), "GET", "/1.0/instances/"+name+"/state", nil, &now))
 	if found := s.outages(); !strings.Contains(found, cause) || !strings.Contains(now.Outage, cause) {
 		s.t.Fatalf("the doctor reports %q and the state %q, want %q", found, now.Outage, cause)
 	}
@@ -54,6 +57,33 @@ func (s scene) requireOutage(name, cause string) {
 func (s scene) requireNoOutage() {
 	s.t.Helper()
 	fixture.Must(s.t, fixture.CheckEqual(s.outages(), ""))
+}
+
+// awaitMetricOn waits until exactly these members report that web is down.
+func (s scene) awaitMetricOn(hosts ...string) {
+	s.t.Helper()
+	s.Eventually("the metric", func() error {
+		var reporters []string
+		for _, server := range s.Running() {
+			req, err := http.NewRequestWithContext(s.Context(), "GET", "http://unix/1.0/metrics", nil)
+			fixture.Must(s.t, err)
+			resp, err := server.HTTP().Do(req)
+			fixture.Must(s.t, err)
+			text, err := io.ReadAll(resp.Body)
+			fixture.Must(s.t, errors.Join(err, resp.Body.Close()))
+			if strings.Contains(string(text), `incus_instance_down{name="web",project="default"} 1`) {
+				reporters = append(reporters, server.Host)
+			}
+		}
+		return fixture.CheckEqual(fmt.Sprint(reporters), fmt.Sprint(hosts))
+	})
+}
+
+func (s scene) shutDown() {
+	s.t.Helper()
+	fixture.Must(s.t, s.Server.Do(s.Context(), "PUT", "/internal/shutdown", nil, nil))
+	_, err := s.Server.WaitForEnd(s.Context())
+	fixture.Must(s.t, err)
 }
 
 func (s scene) awaitRunning(names ...string) {
@@ -224,12 +254,54 @@ func TestShutdownOfAHostIsAnOutageAndThatOfADaemonIsNone(t *testing.T) {
 		s.requireNoOutage()
 		s.Server.MustStart()
 		s.Advance(5 * time.Second) // it has cleared its flag
-		fixture.Must(t, s.Server.Do(s.Context(), "PUT", "/internal/shutdown", nil, nil))
-		_, err := s.Server.WaitForEnd(s.Context())
-		fixture.Must(t, err)
+		s.shutDown()
 		fixture.Must(t, fixture.CheckEqual(s.outages(), "web (project default) is down: its member m2 has shut down"))
+		s.requireOutage("web", "has shut down")
+		s.awaitMetricOn("m1")
 		s.Server.MustStart()
 		s.awaitRunning("web")
 		s.Eventually("the outage ends", func() error { return fixture.CheckEqual(s.outages(), "") })
+	})
+}
+
+func TestHealingHidesNoOutage(t *testing.T) {
+	withScene(t, nil, func(s scene) {
+		m1 := s.Servers()[0]
+		s.Server.PowerCut()
+		fixture.RequireOffline(t, s.Cluster, m1, s.Server)
+		s.awaitMetricOn("m1")
+		fixture.Must(t, fixture.SetConfig(m1, "cluster.healing_threshold", "11"))
+		s.EventuallyWithin(time.Minute, "m2 is healed", func() error {
+			m, _ := m1.View().MemberByName("m2")
+			return fixture.CheckEqual(m.Maintenance, state.MaintenanceEvacuated)
+		})
+		s.requireOutage("web", "healing has evacuated its member m2")
+		s.awaitMetricOn("m1")
+
+		s.Server.MustStart()
+		s.stayStopped()
+		s.requireOutage("web", "healing has evacuated its member m2")
+		s.awaitMetricOn("m2")
+		fixture.Must(t, fixture.ChangeMemberState(m1, "m2", "restore"))
+		s.requireNoOutage()
+		s.evacuate()
+		s.requireNoOutage()
+		s.shutDown()
+		s.requireNoOutage()
+		s.awaitMetricOn()
+	})
+}
+
+func TestEvacuationAtAShutdownIsAnOutageUntilAUserAcceptsIt(t *testing.T) {
+	withScene(t, api.ConfigMap{"cluster.evacuate": "stop"}, func(s scene) {
+		m1 := s.Servers()[0]
+		fixture.Must(t, fixture.SetConfig(m1, "core.shutdown_action", "evacuate"))
+		s.shutDown()
+		s.requireOutage("web", "m2 has evacuated itself at a shutdown")
+		s.awaitMetricOn("m1")
+		accept := api.ClusterMemberStatePost{Action: "evacuate", Mode: "stop"}
+		fixture.Must(t, m1.Run(s.Context(), "POST", "/1.0/cluster/members/m2/state", accept))
+		s.requireNoOutage()
+		s.awaitMetricOn()
 	})
 }

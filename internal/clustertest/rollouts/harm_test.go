@@ -58,8 +58,12 @@ func TestContainersDoNotReturnToAHostThatHasComeBackBroken(t *testing.T) {
 
 func TestContainerWithoutAutostartRunsAgainAfterTheRebootThatStoppedIt(t *testing.T) {
 	withCluster(t, 3, func(c *cluster) {
-		c.launch("db", "m2", "cluster.evacuate", "stop", "boot.autostart", "false")
-		c.start(reboot("m2"))
+		id := c.launch("db", "m2", "cluster.evacuate", "stop", "boot.autostart", "false")
+		release := c.startUntil(reboot("m2"), "m2", api.RolloutStepEvacuate)
+		view := c.newest()
+		i, _ := view.Instance(id)
+		c.must(fixture.CheckEqual(view.OutageOf(i), ""))
+		release()
 		c.awaitFinish("m2")
 		c.requireLayout("m1:; m2: db*; m3:")
 	})

@@ -120,6 +120,8 @@ type Member struct {
 	Replicas, Diverged []string
 	// ShutDown says that it has stopped its containers for a shutdown.
 	ShutDown bool
+	// AutoEvacuated says that healing or a shutdown has evacuated the member.
+	AutoEvacuated bool
 	// Outages has those of its instances that the cluster state shows. Its report has the others too.
 	Outages []api.InstanceOutage
 	// Unhealthy has the warnings about its unhealthy, restarted and rolled-back instances, and Undelivered those about

@@ -20,14 +20,24 @@ func (d *diagnosis) outages(m Member) {
 		all = m.Report.Outages
 	}
 	for _, o := range all {
-		next := inspectStep(o.Project, o.Name) + "; then run incus start, or incus stop if it may stay down"
-		if m.ShutDown {
-			next = fmt.Sprintf("start %[1]s, or accept the outage with incus cluster evacuate %[1]s --action stop", m.Name)
-		}
-		d.add(api.SeverityError, InstanceDown, []string{m.Name}, fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause), next)
+		d.add(api.SeverityError, InstanceDown, []string{m.Name}, fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause),
+			outageStep(m, o))
 		added := &d.findings[len(d.findings)-1]
 		added.Project, added.Instance = o.Project, o.Name
 	}
+}
+
+func outageStep(m Member, o api.InstanceOutage) string {
+	accept := fmt.Sprintf(", or accept the outage with incus cluster evacuate %s --action stop", m.Name)
+	switch {
+	case m.AutoEvacuated && (m.Offline || m.ShutDown):
+		return fmt.Sprintf("start %[1]s and run incus cluster restore %[1]s", m.Name) + accept
+	case m.AutoEvacuated:
+		return "run incus cluster restore " + m.Name + accept
+	case m.ShutDown:
+		return "start " + m.Name + accept
+	}
+	return inspectStep(o.Project, o.Name) + "; then run incus start, or incus stop if it may stay down"
 }
 
 // health reports the instances that are down, and the open warnings about unhealthy and restarted instances, and about webhooks.

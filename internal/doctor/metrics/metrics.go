@@ -125,6 +125,7 @@ func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 	var now samples
 	now.addQuorum(scrape, m.cfg.ID())
 	now.addInstances(scrape.Instances)
+	now.addOutages(scrape, m.cfg.ID())
 	now.addHealth(scrape.Instances)
 	now.addBackups(scrape.View.View, scrape.Shows, time.Now())
 	if scrape.Projects == nil {

@@ -27,7 +27,9 @@ func (r *runner) noteOutage(next step, err error) {
 // in progress.
 func (s Status) Outage(view *state.View, i *state.Instance) string {
 	cause, isFenced := i.Outage(), i.Running && s.cfg.Leases.Expired(i.ID)
-	if cause == "" && i.Running && !isEvacuated(view, i) {
+	if isEvacuated(view, i) {
+		cause = view.OutageOf(i)
+	} else if cause == "" && i.Running {
 		cause = s.outages.Get(i.ID)
 	}
 	if cause == "" && !isFenced {

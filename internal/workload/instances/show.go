@@ -51,6 +51,9 @@ func ShowSummary(view *state.View, i *state.Instance, now *api.InstanceState) ap
 
 // ShowFull returns an instance with its state.
 func ShowFull(view *state.View, i *state.Instance, now *api.InstanceState) api.InstanceFull {
-	now = cmp.Or(now, &unknownState)
+	if now == nil {
+		now = new(unknownState)
+		now.Outage = view.MemberOutage(i)
+	}
 	return api.InstanceFull{Instance: Show(view, i, now), State: now}
 }
