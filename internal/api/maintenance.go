@@ -3,12 +3,12 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
@@ -188,49 +188,73 @@ type canceledError struct{ error }
 
 func (e canceledError) Unwrap() []error { return []error{e.error, context.Canceled} }
 
-// restore takes a member back into service, and waits until its instances run again or cannot be started.
+// restore takes a member back into service, and waits for the starts of its containers. It fails if one of them has failed.
 func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []string, err error) {
+	before := s.cfg.Store.Local().View
 	if err := s.cfg.Evacuation.Restore(ctx, req); err != nil {
 		return nil, err
 	}
-	id, progress := req.Member, req.Progress
-	view := s.cfg.Store.Local()
-	delayed := instances.DelayedBeyond(view.View, id, awaitedBootDelay)
-	left := s.awaitStarts(ctx, id, progress, func(i *state.Instance, now api.StatusCode) bool {
-		return !i.Running || i.Failure != "" || now != api.Stopped || delayed[i.ID]
-	})
-	if left != "" {
-		notes = append(notes, "Not started yet: "+left)
+	found := s.awaitStarts(ctx, req, before)
+	if len(found.failures) > 0 {
+		return nil, api.Errorf(api.Unavailable, "Failed to start instances:\n - %s", strings.Join(found.failures, "\n - ")).
+			WithHint("the member is in service; fix the cause, and run incus start NAME")
 	}
-	if later := slices.DeleteFunc(view.InstancesOn(id), func(i *state.Instance) bool { return !delayed[i.ID] }); len(later) > 0 {
-		notes = append(notes, "Starting after a boot.autostart.delay: "+instances.Summarize(later))
+	note := func(title string, all []*state.Instance) {
+		if len(all) > 0 {
+			notes = append(notes, title+instances.Summarize(all))
+		}
 	}
+	note("Not started yet: ", found.pending)
+	note("Not running, after an earlier failure to start: ", found.broken)
+	note("Starting after a boot.autostart.delay: ", found.delayed)
 	return notes, nil
 }
 
-// awaitStarts waits until done accepts each instance of a member whose state is known. After returnTime it returns the others.
-func (s *Server) awaitStarts(ctx context.Context, id string, progress func(string), done func(*state.Instance, api.StatusCode) bool) (left string) {
-	ctx, cancel := context.WithTimeout(ctx, returnTime)
-	defer cancel()
-	for {
-		view := s.cfg.Store.Local()
-		all := view.InstancesOn(id)
+// starts has the containers of a restored member that should run, and do not.
+type starts struct {
+	// pending are still starting, or about to. broken had failed to start before the restoration.
+	pending, broken, delayed []*state.Instance
+	// failures has a line for each container whose start has failed since then, or that has crashed.
+	failures []string
+}
+
+// awaitStarts waits until no start is pending on a restored member, for returnTime at most. before precedes the restoration.
+func (s *Server) awaitStarts(ctx context.Context, req evacuation.Request, before *state.View) starts {
+	deadline := time.Now().Add(returnTime)
+	delayed := instances.DelayedBeyond(s.cfg.Store.Local().View, req.Member, awaitedBootDelay)
+	var found starts
+	for shown := ""; ; wait.Sleep(ctx, maintenancePoll) {
+		view, isLast := s.cfg.Store.Local(), time.Now().After(deadline)
+		all := view.InstancesOn(req.Member)
 		states := s.states(ctx, view, all, false)
-		waiting := collect.Filter(all, func(i *state.Instance) bool {
-			now, known := states[i.ID]
-			return known && i.Phase == state.InstanceCreated && !done(i, now.StatusCode)
-		})
 		if ctx.Err() != nil {
-			return left
+			return found
 		}
-		now := instances.Summarize(waiting)
-		if now == "" {
-			return ""
+		found = starts{}
+		for _, i := range all {
+			now, isKnown := states[i.ID]
+			was, existed := before.Instance(i.ID)
+			switch {
+			case !isKnown, !existed, !was.Running, !i.IsWanted(), i.Phase != state.InstanceCreated:
+			case instances.InTransition(now.StatusCode):
+				found.pending = append(found.pending, i)
+			case now.StatusCode != api.Stopped:
+			case was.HasFailedToStart():
+				found.broken = append(found.broken, i)
+			case now.Outage != "" && (i.Outage() != "" || isLast): // until the row has the outage, the member tries again
+				found.failures = append(found.failures, fmt.Sprintf("%q in project %q: %s", i.Name, i.Project, now.Outage))
+			case delayed[i.ID]:
+				found.delayed = append(found.delayed, i)
+			default:
+				found.pending = append(found.pending, i)
+			}
 		}
-		if now != left {
-			progress("Starting " + now)
+		if len(found.pending) == 0 || isLast {
+			return found
 		}
-		left = now
-		wait.Sleep(ctx, maintenancePoll)
+		if text := "Starting " + instances.Summarize(found.pending); text != shown {
+			shown = text
+			req.Progress(text)
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/host/hooks"
 	"incusd/internal/peer"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 // The calls by which a member tells another one about its host and its containers.
@@ -127,7 +128,7 @@ func (s *Service) Status(ctx context.Context) (Status, error) {
 		if now.StatusCode == api.Stopped || now.StatusCode == api.ErrorStatus {
 			continue
 		}
-		c := Container{PID: now.PID, InTransition: now.StatusCode == api.Starting || now.StatusCode == api.Stopping}
+		c := Container{PID: now.PID, InTransition: instances.InTransition(now.StatusCode)}
 		if now.Health != nil {
 			c.Health = now.Health.Status
 		}

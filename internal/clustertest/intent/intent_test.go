@@ -305,3 +305,25 @@ func TestEvacuationAtAShutdownIsAnOutageUntilAUserAcceptsIt(t *testing.T) {
 		s.awaitMetricOn()
 	})
 }
+
+func TestRestoreFailsForAFailedStartAndWaitsForASlowOne(t *testing.T) {
+	withScene(t, api.ConfigMap{"cluster.evacuate": "stop"}, func(s scene) {
+		restore := func() error { return fixture.ChangeMemberState(s.Servers()[0], "m2", "restore") }
+		s.evacuate()
+		s.SetFailure("start web", true)
+		fixture.RequireMentions(t, restore(), `"web"`, "it does not want to")
+		fixture.Must(t, restore()) // it names web in a note
+
+		s.SetFailure("start web", false)
+		s.MustPower(s.Cluster, "start web")
+		s.evacuate()
+		s.Server.Containers.FailOn(func(action, _ string) error {
+			if action == "start" {
+				time.Sleep(10 * time.Second)
+			}
+			return nil
+		})
+		fixture.Must(t, restore())
+		fixture.Must(t, fixture.CheckRunning(s.Server, "web"))
+	})
+}

@@ -14,6 +14,11 @@ import (
 // Status observes the containers of this member. It takes no locks and needs no quorum.
 type Status struct{ *host }
 
+// InTransition reports whether a container is starting or stopping, so that it may yet run or be stopped.
+func InTransition(status api.StatusCode) bool {
+	return status == api.Starting || status == api.Stopping
+}
+
 // statusParallelism is how many containers States inspects at the same time.
 const statusParallelism = 4
 
