@@ -229,6 +229,32 @@ func TestAutostartFalseEndsTheOutageOfACrashAtABoot(t *testing.T) {
 	})
 }
 
+// The daemon applies a boot to 16 containers at a time. Their commands leave a lagging member behind, so the read for the
+// 17th fails.
+func TestBootThatCannotBeRecordedAtFirstStillApplies(t *testing.T) {
+	config := api.ConfigMap{"boot.autostart": "false"}
+	withScene(t, config, func(s scene) {
+		for n := range 16 {
+			post := fixture.EmptyInstance(fmt.Sprint("c", n))
+			post.Config = config
+			fixture.Must(t, s.Server.Run(s.Context(), "POST", "/1.0/instances?target=m2", post))
+		}
+		s.Server.Lag(90 * time.Second)
+		s.boot()
+		s.EventuallyWithin(15*time.Minute, "the boot is recorded", func() error {
+			hasBooted, _ := s.Server.Containers.HasBooted()
+			return fixture.CheckEqual(hasBooted, false)
+		})
+		s.Server.Lag(0)
+		s.stayStopped()
+		for _, i := range s.Servers()[0].View().Instances("") {
+			if i.IsWanted() {
+				t.Errorf("%s is still wanted", i.Name)
+			}
+		}
+	})
+}
+
 func TestFencedContainerIsAnOutageOnItsMember(t *testing.T) {
 	withScene(t, api.ConfigMap{state.ReplicationInterval: "1m", state.ReplicationFailover: "auto"}, func(s scene) {
 		s.EventuallyWithin(3*time.Minute, "it is protected", func() error {
