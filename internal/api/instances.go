@@ -49,7 +49,7 @@ func (s *Server) instancesGet(c *call) (reply, error) {
 	}
 	if full && summary {
 		return listed(c, view, rows, (*state.Instance).URL, func(i *state.Instance) api.InstanceFull {
-			return instances.ShowSummary(view.View, i, stateIn(now, i))
+			return instances.ShowSummary(view.View, i, c.shownState(now, i))
 		})
 	}
 	if full {
