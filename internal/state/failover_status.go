@@ -32,6 +32,9 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 		return api.FailoverUnprotected, "the holder of the replica is offline"
 	case !v.keepsQuorumWithout(r.Owner):
 		return api.FailoverUnprotected, "the cluster would have no quorum without the owner"
+	case phase != PhaseReleased && v.hasUntestedKeys(i):
+		return api.FailoverUnprotected, "low-level keys have changed since its start, so a takeover may fail; " +
+			"restore them, or test them with incus restart " + i.Name + api.ProjectFlag(i.Project)
 	}
 	switch phase {
 	case PhaseArmed:

@@ -133,6 +133,7 @@ const (
 	FeatureStartedWith       Feature = 6 // Instance.StartedWith
 	FeatureSuspensions       Feature = 6 // Protection.Suspended, by which the age of a replica is judged at its owner's failure
 	FeatureTenantHostNames   Feature = 6 // by default, a network that tenants can use does not serve the host's /etc/hosts
+	FeatureTestedKeys        Feature = 6 // Instance.TestedKeys
 )
 
 // Has reports whether every member supports a feature.

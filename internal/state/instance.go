@@ -54,6 +54,8 @@ type Instance struct {
 	Running bool `json:"running,omitempty"`
 	// StartedWith has the lastingKeys of the last start, while Running is set. Command version 6 introduced it.
 	StartedWith map[string]string `json:"started_with,omitempty"`
+	// TestedKeys is the startTestedHash of the last successful start. Command version 6 introduced it.
+	TestedKeys string `json:"tested_keys,omitempty"`
 	// Held suspends boot.autostart=true until the next change of the power state, because another copy may be running.
 	Held bool `json:"held,omitempty"`
 	// Failure is the cause of an Outage or, in the phase InstanceDeleting, why the deletion has failed; empty otherwise.

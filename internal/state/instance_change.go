@@ -267,6 +267,7 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	if b.Event == "started" || b.Event == "restarted" {
 		i.LastUsedAt = tx.now
 		i.StartedWith = lastingKeys(expanded(tx.Txn, i).Config)
+		i.TestedKeys = keyIf(tx.has(FeatureTestedKeys), tx.view().startTestedHash(i))
 	}
 	if !i.Running || !tx.has(FeatureStartedWith) {
 		i.StartedWith = nil

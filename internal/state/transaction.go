@@ -68,6 +68,7 @@ type transaction struct {
 func (tx *transaction) follow(strict bool) error {
 	tx.keepProjectsOpen()
 	tx.keepHostNames()
+	tx.keepKeysTested()
 	tx.followAwaited()
 	if err := tx.followOverlays(); err != nil {
 		return err

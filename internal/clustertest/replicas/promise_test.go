@@ -1,0 +1,67 @@
+package replicas_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/clustertest/fixture"
+)
+
+// requireShown requires a state of db0's failover at once, as the owner shows it to clients.
+func (c *failoverCluster) requireShown(want, reason string) {
+	c.t.Helper()
+	var r api.Replica
+	fixture.Must(c.t, c.owner.Do(c.Context(), "GET", "/1.0/instances/db0/replica", nil, &r))
+	if r.Failover != want {
+		c.t.Fatalf("it is %s (%s), want %s", r.Failover, r.FailoverReason, want)
+	}
+	fixture.RequireMentions(c.t, errors.New(r.FailoverReason), reason)
+}
+
+func TestContainerIsNotProtectedUntilItHasStartedWithItsLowLevelKeys(t *testing.T) {
+	const key, remedy = "security.syscalls.deny", "incus restart db0"
+	set := func(c *failoverCluster, key, value string) {
+		fixture.Must(c.t, c.patch(api.InstancePut{Config: api.ConfigMap{key: value}}))
+	}
+	failoverTest(t, 1, map[string]func(*failoverCluster){
+		"a restart tests them": func(c *failoverCluster) {
+			set(c, key, "mkdir errno 1")
+			c.requireShown(api.FailoverUnprotected, remedy)
+			fixture.Must(c.t, c.power("restart", true))
+			c.awaitState(c.owner, api.FailoverProtected, "")
+			set(c, "user.note", "other keys do not count")
+			c.requireShown(api.FailoverProtected, "")
+			set(c, key, "mkdri errno 1")
+			c.requireShown(api.FailoverUnprotected, remedy)
+			set(c, key, "mkdir errno 1")
+			c.requireShown(api.FailoverProtected, "")
+		},
+		"a failed restart and a new daemon do not": func(c *failoverCluster) {
+			set(c, key, "mkdri errno 1")
+			c.owner.Kill()
+			c.owner.MustStart()
+			c.Advance(10 * time.Second)
+			c.requireShown(api.FailoverUnprotected, remedy)
+			failOn(c.owner, "start", errors.New("unknown system call"))
+			if c.power("restart", true) == nil {
+				c.t.Fatal("the restart has succeeded")
+			}
+			c.requireShown(api.FailoverUnprotected, remedy)
+		},
+		"a profile has them": func(c *failoverCluster) {
+			put := api.ProfilePut{Config: api.ConfigMap{"linux.sysctl.net.nonsense": "1"}}
+			fixture.Must(c.t, c.owner.Run(c.Context(), "PATCH", "/1.0/profiles/default", map[string]any{"config": put.Config}))
+			c.requireShown(api.FailoverUnprotected, remedy)
+		},
+		"the holder takes over all the same": func(c *failoverCluster) {
+			set(c, key, "mkdir errno 1")
+			c.Advance(10 * time.Second)
+			c.owner.PowerCut()
+			c.awaitTakeover(30 * time.Second)
+			c.owner.MustStart()
+			c.awaitState(c.holder, api.FailoverProtected, "")
+		},
+	})
+}
