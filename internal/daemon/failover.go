@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/membership"
 	"incusd/internal/state"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
@@ -43,6 +44,25 @@ func (d *Daemon) releaser() replication.Releaser {
 		}
 	}
 	return d.failover.Release
+}
+
+// announceRetirement announces the stop of a holder at the beginning of its shutdown. It takes nothing over from then on, and its
+// containers may need minutes to stop.
+func (d *Daemon) announceRetirement(ctx context.Context) {
+	store := d.current.Store()
+	if store == nil {
+		return
+	}
+	view := store.Local()
+	protects := func(r *state.Replication) bool { return r.Protection.Auto && r.Holder == store.ID() }
+	if !view.Has(state.FeatureStoppingHolders) || !slices.ContainsFunc(view.ReplicationsOn(store.ID()), protects) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	if _, err := membership.AnnounceStop(ctx, store, false, d.cfg.Now); err != nil {
+		d.log.Warn("cannot announce the shutdown; the instances whose replicas are here may still show as protected", "err", err)
+	}
 }
 
 // withdrawReleasedAddresses removes the floating addresses of the instances that a shutdown has released. The host may stay up.

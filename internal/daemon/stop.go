@@ -53,13 +53,14 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 	op, err := d.operations.Run("Stopping instances", nil, false, func(cut context.Context, op *operations.Op) error {
 		defer context.AfterFunc(cut, cancel)()
 		progress := func(text string) { op.SetMetadata(map[string]any{"shutdown_progress": text}) }
-		var evacuating sync.WaitGroup
-		defer evacuating.Wait()
+		var background sync.WaitGroup
+		defer background.Wait()
 		release := d.releaser()
-		d.evacuateForShutdown(ctx, &evacuating, progress)
+		d.evacuateForShutdown(ctx, &background, progress)
 		if err := d.failover.Retire(ctx); err != nil {
 			d.log.Warn("cannot disarm automatic failover; other members may take over the protected instances", "err", err)
 		}
+		background.Go(func() { d.announceRetirement(ctx) })
 		report := func(text string) {
 			d.log.Info(text)
 			progress(text)

@@ -2,10 +2,12 @@ package replicas_test
 
 import (
 	"errors"
+	"sync"
 	"testing"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 )
 
@@ -62,6 +64,45 @@ func TestContainerIsNotProtectedUntilItHasStartedWithItsLowLevelKeys(t *testing.
 			c.awaitTakeover(30 * time.Second)
 			c.owner.MustStart()
 			c.awaitState(c.holder, api.FailoverProtected, "")
+		},
+	})
+}
+
+func TestMemberThatStopsProtectsNothing(t *testing.T) {
+	shutsDown := func(c *failoverCluster, s *clustertest.Server, reason string) {
+		c.shutDown(s)
+		c.Advance(3 * time.Second) // an election may follow
+		c.requireShown(api.FailoverUnprotected, reason)
+		s.MustStart()
+		c.awaitState(c.owner, api.FailoverProtected, "")
+	}
+	failoverTest(t, 1, map[string]func(*failoverCluster){
+		"the holder has shut down": func(c *failoverCluster) { shutsDown(c, c.holder, "is stopping or has stopped") },
+		"a voter has shut down":    func(c *failoverCluster) { shutsDown(c, c.third, "no quorum without the owner") },
+		"the holder waits for its containers": func(c *failoverCluster) {
+			post := fixture.EmptyInstance("slow")
+			post.Start = true
+			fixture.Must(c.t, c.holder.Run(c.Context(), "POST", "/1.0/instances?target=m3", post))
+			stopped := make(chan struct{})
+			c.holder.Containers.FailOn(func(action, _ string) error {
+				if action == "stop" {
+					<-stopped
+				}
+				return nil
+			})
+			var shutdown sync.WaitGroup
+			shutdown.Go(func() { c.shutDown(c.holder) })
+			finish := sync.OnceFunc(func() {
+				close(stopped)
+				shutdown.Wait()
+			})
+			defer finish()
+			c.Advance(5 * time.Second)
+			c.requireShown(api.FailoverUnprotected, "is stopping or has stopped")
+			finish()
+			if m, _ := c.owner.View().MemberByName("m3"); !m.ShutDown {
+				c.t.Error("the end of the shutdown is not recorded")
+			}
 		},
 	})
 }
