@@ -22,7 +22,7 @@ type episode struct {
 	began time.Time
 	// failed has the members whose containers may be taken over.
 	failed []string
-	// shutDown is the database that is promoted by hand after the clean shutdown of its owner.
+	// shutDown is the member that has shut down cleanly. Its containers may be taken over, but must lose nothing.
 	shutDown  string
 	takeovers []takeover
 }
@@ -278,7 +278,7 @@ func (c *chaos) checkEpisode() {
 	for _, t := range c.episode.takeovers {
 		c.logf("%s was taken over from %s at %s, with the round of %s", t.instance, t.from, clock(t.at), clock(t.captured))
 		switch {
-		case slices.Contains(c.episode.failed, t.from) || t.instance == c.episode.shutDown:
+		case slices.Contains(c.episode.failed, t.from) || t.from == c.episode.shutDown:
 		case c.stalledBefore(t.at):
 			c.summary = append(c.summary, "a stall of the host has caused a takeover")
 		default:
@@ -350,7 +350,7 @@ func (e *episode) explain(db *database, l loss) error {
 		for _, t := range e.takeovers {
 			switch {
 			case t.instance != db.name || t.at.After(l.at) || problem == nil:
-			case t.instance == e.shutDown:
+			case t.from == e.shutDown:
 				problem = errors.New("its owner was shut down cleanly")
 			case write.ended.Before(t.captured):
 				problem = fmt.Errorf("the promoted round was captured at %s", clock(t.captured))

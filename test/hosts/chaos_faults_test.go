@@ -148,7 +148,8 @@ func powerCutOfAll(c *chaos, _ *database) {
 	c.endure(boots[0])
 }
 
-// ownerShutsDown requires that the replica has all writes after a clean shutdown.
+// ownerShutsDown requires that the replica has all writes after a clean shutdown. If the owner stays off for a minute, the holders
+// take over by themselves: the other database, and this one too if the promotion is late.
 func ownerShutsDown(c *chaos, db *database) {
 	for _, other := range c.databases {
 		c.reserve(other)
@@ -160,8 +161,11 @@ func ownerShutsDown(c *chaos, db *database) {
 	}
 	owner.stop()
 	owner.powerOff(false)
-	c.episode.shutDown = db.name
+	c.episode.shutDown = owner.name
 	c.require(db.name+" is promoted", func() error {
+		if c.replicas()[db.name].Owner != owner.name { // another promotion would be a switchover to the former owner
+			return nil
+		}
 		_, err := c.runLogged("admin", c.responsive(), "replica", "promote", db.name, "--yes")
 		return err
 	})

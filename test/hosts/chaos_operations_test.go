@@ -208,7 +208,7 @@ func (u *user) restore(db *database) {
 		db.mu.Lock()
 		r.ended = time.Now()
 		db.mu.Unlock()
-	case strings.Contains(err.Error(), "the instance did not start"): // it stays stopped unless it is taken over
+	case strings.Contains(err.Error(), "the instance did not start"): // the daemon repeats that start only a few times
 		u.insist("already running", "start", db.name)
 	}
 }

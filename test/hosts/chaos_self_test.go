@@ -12,10 +12,10 @@ func TestLostWritesNeedARestoreOrATakeover(t *testing.T) {
 	second := func(s float64) time.Time { return time.Unix(0, int64(s*1e9)) }
 	all, _ := parseAudit("audit|ok|1,2,3,4|1,2,3,4")
 	takenOver := func(captured float64, diverged map[row]bool) episode {
-		return episode{takeovers: []takeover{{instance: "db1", at: second(9), captured: second(captured), diverged: diverged}}}
+		return episode{takeovers: []takeover{{instance: "db1", from: "m1", at: second(9), captured: second(captured), diverged: diverged}}}
 	}
 	shutDown := takenOver(2.5, all)
-	shutDown.shutDown = "db1"
+	shutDown.shutDown = "m1"
 	restored := []*restore{{snapshot: second(2.5), period: period{second(5), second(6)}}}
 	for _, tt := range []struct {
 		name, audit string
