@@ -6,6 +6,7 @@ import (
 	"incusd/api"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/replication"
 )
 
 // addReplicas adds the replications of the whole cluster. Every member reports them, so they outlive a failed owner.
@@ -24,9 +25,9 @@ func (s *samples) addReplicas(view *raftstore.View, now time.Time) {
 		}
 		s.gauge("incus_replica_interval_seconds", "The instance's replication.interval.", r.Interval.Seconds(), labels...)
 		s.gauge("incus_replica_degraded", "1 if an instance is not replicated as configured.", one(degraded[i.ID]), labels...)
-		if failover, _ := view.FailoverState(r, now); failover != api.FailoverManual && failover != api.FailoverInactive {
+		if failover := replication.Render(view, r, now).Failover; failover != api.FailoverManual && failover != api.FailoverInactive {
 			s.gauge("incus_replica_protected", "1 if an instance with automatic failover would fail over.",
-				one(view.Stale == nil && (failover == api.FailoverProtected || failover == api.FailoverClaimed)), labels...)
+				one(failover == api.FailoverProtected || failover == api.FailoverClaimed), labels...)
 		}
 		promotions := 0
 		if r.Promotion != nil {
