@@ -12,6 +12,7 @@ import (
 
 	"incusd/buildinfo"
 	"incusd/internal/durable"
+	"incusd/internal/host/bootid"
 )
 
 // A Machine describes a host and its daemon.
@@ -34,7 +35,7 @@ var debianArchitectures = map[string]string{"386": "i386", "arm": "armhf", "mips
 func (h *Host) Describe() Machine {
 	m := Machine{
 		Build: buildinfo.Version(), Architecture: cmp.Or(debianArchitectures[runtime.GOARCH], runtime.GOARCH),
-		BootID: h.readLine("proc/sys/kernel/random/boot_id"), PendingReboot: h.pendingReboot(), ProgramSpace: -1,
+		BootID: strings.TrimSpace(bootid.Read(h.root)), PendingReboot: h.pendingReboot(), ProgramSpace: -1,
 	}
 	if space, err := durable.SpaceOf(filepath.Dir(h.program)); err == nil && space.Total > 0 {
 		m.ProgramSpace = space.Free

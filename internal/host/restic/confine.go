@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/host/bootid"
 )
 
 // sourceDir is where restic finds the files of a backup, on every member.
@@ -84,9 +85,8 @@ func (p *process) confine() (seen paths, leave func(), err error) {
 // SIGHUP to the process ID in it. It would otherwise remove the live lock of a namesake, or signal an unrelated process after a reboot.
 func lockHostname() []byte {
 	name, _ := os.Hostname()
-	boot, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	namespace, _ := os.Readlink("/proc/self/ns/pid")
-	return fmt.Appendf(nil, "%.50s-%.6x", name, sha256.Sum256(append(boot, namespace...)))
+	return fmt.Appendf(nil, "%.50s-%.6x", name, sha256.Sum256([]byte(bootid.Read("/")+namespace)))
 }
 
 // lowerPriority avoids the idle classes, in which a busy host would starve restic while it holds a lock.

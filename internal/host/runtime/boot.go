@@ -1,13 +1,16 @@
 package runtime
 
-import "os"
+import (
+	"os"
+
+	"incusd/internal/host/bootid"
+)
 
 // bootFile has the ID of the boot that a daemon has dealt with. It needs no sync: after a power cut, any content differs from the new ID.
 func (r *Runtime) bootFile() string { return r.dir + ".boot" }
 
 func bootMark() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it, only a shutdown counts as a boot
-	return "boot " + string(id)
+	return "boot " + bootid.Read("/") // without an ID, only a shutdown counts as a boot
 }
 
 // HasBooted reports whether the host has booted, or SetBooted has said so, since the last SetBooted(false). isKnown is false if there

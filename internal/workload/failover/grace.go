@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/host/bootid"
 	"incusd/internal/state"
 )
 
@@ -30,12 +31,6 @@ type memory struct {
 
 func memoryPath(dir string) string { return filepath.Join(dir, "memory.json") }
 
-// bootID returns "" if the kernel does not tell.
-func bootID() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return string(id)
-}
-
 // SaveMemory tells the next daemon, after a clean exit of this one, that the host has stayed up. The boot ID alone would not
 // prove that, because a member that is itself a container keeps it through a reboot. After a crash the next daemon asks the
 // other members.
@@ -44,7 +39,7 @@ func (h *Holder) SaveMemory() {
 		h.recordShutdown()
 		return
 	}
-	m := memory{Boot: bootID(), Seen: h.Seen()}
+	m := memory{Boot: bootid.Read("/"), Seen: h.Seen()}
 	if len(m.Seen) == 0 {
 		return
 	}
@@ -69,7 +64,7 @@ func (h *Holder) SaveMemory() {
 func (h *Holder) restoreMemory() {
 	var m memory
 	data, err := os.ReadFile(memoryPath(h.cfg.Dir))
-	if err != nil || os.Remove(memoryPath(h.cfg.Dir)) != nil || json.Unmarshal(data, &m) != nil || m.Boot != bootID() {
+	if err != nil || os.Remove(memoryPath(h.cfg.Dir)) != nil || json.Unmarshal(data, &m) != nil || m.Boot != bootid.Read("/") {
 		return
 	}
 	for _, id := range m.Seen {
