@@ -25,33 +25,26 @@ const (
 	leaderless = time.Second
 )
 
-// AnnounceStop tells the cluster that this member is about to stop, and whether it has stopped its containers. announced is false
-// after an error, on a standalone server, in the last member, and without a quorum.
-func AnnounceStop(ctx context.Context, store StoppingStore, hasShutDown bool, now func() time.Time) (announced bool, err error) {
+// StepDown tells the cluster that this member is about to stop, and whether it has stopped its containers. It then waits
+// until the member neither votes nor leads, or until no other member can take that over. It does not wait on a standalone
+// server, in the last member, or without a quorum. It fails when ctx ends first; the member may stop all the same.
+func StepDown(ctx context.Context, store StoppingStore, hasShutDown bool, now func() time.Time) error {
 	if view := store.Local(); !view.Cluster().Enabled || len(view.Members()) < 2 {
-		return false, nil
+		return nil
 	}
 	view, err := store.ReadOrStale(ctx)
 	if err != nil || !view.HasQuorum() {
-		return false, err
+		return err
 	}
 	m, ok := view.Member(store.ID())
 	if !ok {
-		return false, nil
+		return nil
 	}
-	body := state.MemberStopping{ID: m.ID, Stopping: true, ShutDown: hasShutDown && view.Has(state.FeatureIntent)}
-	if m.Stopping && (m.ShutDown || !body.ShutDown) {
-		return true, nil
-	}
-	_, err = raftstore.Propose(ctx, store, state.KindMemberStopping, now(), nil, body)
-	return err == nil, err
-}
-
-// StepDown calls AnnounceStop. If that has announced the stop, it waits until the member neither votes nor leads, or until no other
-// member can take that over. It fails when ctx ends first; the member may stop all the same.
-func StepDown(ctx context.Context, store StoppingStore, hasShutDown bool, now func() time.Time) error {
-	if announced, err := AnnounceStop(ctx, store, hasShutDown, now); !announced {
-		return err
+	if !m.Stopping {
+		body := state.MemberStopping{ID: m.ID, Stopping: true, ShutDown: hasShutDown && view.Has(state.FeatureIntent)}
+		if _, err := raftstore.Propose(ctx, store, state.KindMemberStopping, now(), nil, body); err != nil {
+			return err
+		}
 	}
 	var since time.Time // since when there has been no leader
 	for {

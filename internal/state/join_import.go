@@ -34,6 +34,14 @@ type JoinImport struct {
 	Forward      *Forward `json:"forward,omitempty"`
 }
 
+func (b *JoinImport) requires() Feature {
+	if b.Instance == nil {
+		return featureBase
+	}
+	row := b.Instance.Row
+	return max(requiredIf(len(row.StartedWith) > 0, FeatureStartedWith), requiredIf(row.TestedKeys != "", FeatureTestedKeys))
+}
+
 // An ImportedInstance is an instance that keeps its ID and its power state.
 type ImportedInstance struct {
 	Row Instance `json:"row"`

@@ -63,6 +63,9 @@ func (p *planner) importInstance(r ref, own *state.Instance) {
 	row.Project, row.Name, row.MemberID = p.projectName(own.Project), p.nameOf(r), p.req.MemberID
 	row.Profiles = append([]string{}, collect.Map(own.Profiles, w.profile)...)
 	row.Devices = w.devices(own.Devices)
+	if !p.cluster.Has(state.FeatureStartedWith) { // a member of release 0.5.0 could not decode these fields
+		row.StartedWith, row.TestedKeys = nil, ""
+	}
 	if row.Name != own.Name {
 		body.FormerName = own.Name
 	}

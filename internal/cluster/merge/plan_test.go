@@ -403,3 +403,19 @@ func TestClosedProjectIsNotImportedIntoAClusterThatWouldOpenIt(t *testing.T) {
 		}
 	}
 }
+
+func TestImportHasNoFieldsThatAnOlderClusterCannotDecode(t *testing.T) {
+	for version, hasFields := range map[int]bool{5: false, 6: true} {
+		server := newWorld(t, "own")
+		id := server.instance(state.Instance{Name: "web", Config: config{"limits.kernel.nofile": "500", "security.nesting": "true"}})
+		server.do(state.KindInstancePower, state.InstancePower{ID: id, Running: true, Event: "started"})
+		plan := planFor(server.inventory(), newWorldAt(t, "theirs", version), Request{})
+		if len(plan.Conflicts) > 0 {
+			t.Fatalf("format %d:\n%s", version, summary(plan))
+		}
+		row := plan.Steps[len(plan.Steps)-1].Import.Instance.Row
+		if (row.TestedKeys != "") != hasFields || (row.StartedWith != nil) != hasFields {
+			t.Errorf("format %d: the row is %+v", version, row)
+		}
+	}
+}
