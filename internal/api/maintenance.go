@@ -194,6 +194,9 @@ func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []s
 	if err := s.cfg.Evacuation.Restore(ctx, req); err != nil {
 		return nil, err
 	}
+	if m, ok := before.Member(req.Member); ok && m.Offline {
+		s.awaitOnline(ctx, m)
+	}
 	found := s.awaitStarts(ctx, req, before)
 	if len(found.failures) > 0 {
 		return nil, api.Errorf(api.Unavailable, "Failed to start instances:\n - %s", strings.Join(found.failures, "\n - ")).
@@ -218,13 +221,16 @@ type starts struct {
 	failures []string
 }
 
-// awaitStarts waits until no start is pending on a restored member, for returnTime at most. before precedes the restoration.
+// awaitStarts waits until no start is pending on a restored member, for returnTime at most, or until the member is offline.
+// before precedes the restoration.
 func (s *Server) awaitStarts(ctx context.Context, req evacuation.Request, before *state.View) starts {
 	deadline := time.Now().Add(returnTime)
 	delayed := instances.DelayedBeyond(s.cfg.Store.Local().View, req.Member, awaitedBootDelay)
 	var found starts
 	for shown := ""; ; wait.Sleep(ctx, maintenancePoll) {
-		view, isLast := s.cfg.Store.Local(), time.Now().After(deadline)
+		view := s.cfg.Store.Local()
+		m, isMember := view.Member(req.Member)
+		isLast := time.Now().After(deadline) || !isMember || m.Offline
 		all := view.InstancesOn(req.Member)
 		states := s.states(ctx, view, all, false)
 		if ctx.Err() != nil {
@@ -235,8 +241,8 @@ func (s *Server) awaitStarts(ctx context.Context, req evacuation.Request, before
 			now, isKnown := states[i.ID]
 			was, existed := before.Instance(i.ID)
 			switch {
-			case !isKnown, !existed, !was.Running, !i.IsWanted(), i.Phase != state.InstanceCreated:
-			case instances.InTransition(now.StatusCode):
+			case !existed, !was.Running, !i.IsWanted(), i.Phase != state.InstanceCreated:
+			case !isKnown, instances.InTransition(now.StatusCode):
 				found.pending = append(found.pending, i)
 			case now.StatusCode != api.Stopped:
 			case was.HasFailedToStart():

@@ -353,3 +353,21 @@ func TestRestoreFailsForAFailedStartAndWaitsForASlowOne(t *testing.T) {
 		fixture.Must(t, fixture.CheckRunning(s.Server, "web"))
 	})
 }
+
+func TestRestoreOfAnOfflineMemberNamesTheContainersThatHaveNotStarted(t *testing.T) {
+	withScene(t, api.ConfigMap{"cluster.evacuate": "stop"}, func(s scene) {
+		s.evacuate()
+		s.Server.PowerCut()
+		m1 := s.Servers()[0]
+		s.Eventually("m2 is offline", func() error { return fixture.CheckEqual(s.Leader().Offline("m2"), true) })
+		var op api.Operation
+		fixture.Must(t, m1.Do(s.Context(), "POST", "/1.0/cluster/members/m2/state", api.ClusterMemberStatePost{Action: "restore"}, &op))
+		ended, err := m1.Client().Wait(s.Context(), &op, nil)
+		fixture.Must(t, err)
+		if shown := fmt.Sprint(ended.Metadata); !strings.Contains(shown, "Not started yet") || !strings.Contains(shown, "web") {
+			t.Errorf("the result is %s", shown)
+		}
+		s.Server.MustStart()
+		s.awaitRunning("web")
+	})
+}
