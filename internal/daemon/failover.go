@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/membership"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/failover"
 	"incusd/internal/workload/forwards"
@@ -46,8 +46,8 @@ func (d *Daemon) releaser() replication.Releaser {
 	return d.failover.Release
 }
 
-// announceRetirement announces the stop of a holder at the beginning of its shutdown. It takes nothing over from then on, and its
-// containers may need minutes to stop.
+// announceRetirement records the shutdown of a holder at its beginning. It takes nothing over from then on, and its containers
+// may need minutes to stop. It keeps its vote, which the last rounds need.
 func (d *Daemon) announceRetirement(ctx context.Context) {
 	store := d.current.Store()
 	if store == nil {
@@ -55,12 +55,13 @@ func (d *Daemon) announceRetirement(ctx context.Context) {
 	}
 	view := store.Local()
 	protects := func(r *state.Replication) bool { return r.Protection.Auto && r.Holder == store.ID() }
-	if !view.Has(state.FeatureStoppingHolders) || !slices.ContainsFunc(view.ReplicationsOn(store.ID()), protects) {
+	if !view.Has(state.FeatureIntent) || !slices.ContainsFunc(view.ReplicationsOn(store.ID()), protects) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	if _, err := membership.AnnounceStop(ctx, store, false, d.cfg.Now); err != nil {
+	body := state.MemberStopping{ID: store.ID(), ShutDown: true}
+	if _, err := raftstore.Propose(ctx, store, state.KindMemberStopping, d.cfg.Now(), nil, body); err != nil {
 		d.log.Warn("cannot announce the shutdown; the instances whose replicas are here may still show as protected", "err", err)
 	}
 }

@@ -30,8 +30,8 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 		return api.FailoverUnprotected, p.Problem
 	case holder.unavailable():
 		return api.FailoverUnprotected, "the holder of the replica is offline"
-	case v.isStopping(holder):
-		return api.FailoverUnprotected, "the holder of the replica is stopping or has stopped"
+	case holder.ShutDown: // long before it counts as offline
+		return api.FailoverUnprotected, "the holder of the replica is shutting down"
 	case !v.keepsQuorumWithout(r.Owner):
 		return api.FailoverUnprotected, "the cluster would have no quorum without the owner"
 	case phase != PhaseReleased && v.hasUntestedKeys(i):
@@ -53,9 +53,6 @@ func (v *View) FailoverState(r *Replication, now time.Time) (state, reason strin
 	return api.FailoverArming, ""
 }
 
-// isStopping reports whether a member has announced its stop, which it does long before it counts as offline.
-func (v *View) isStopping(m *Member) bool { return m.Stopping && v.Has(FeatureStoppingHolders) }
-
 // keepsQuorumWithout reports whether a majority of the voters is online without a member.
 func (v *View) keepsQuorumWithout(id string) bool {
 	voters, remaining := 0, 0
@@ -64,7 +61,7 @@ func (v *View) keepsQuorumWithout(id string) bool {
 			continue
 		}
 		voters++
-		if m.ID != id && !m.unavailable() && !v.isStopping(m) {
+		if m.ID != id && !m.unavailable() && !m.ShutDown {
 			remaining++
 		}
 	}

@@ -20,9 +20,10 @@ func (v *View) startTestedHash(i *Instance) string {
 	return hashOf(config)[:16]
 }
 
-// hasUntestedKeys reports whether the startTestedKeys of an instance differ from those of its last start.
+// hasUntestedKeys reports whether an instance has startTestedKeys, and other ones than at its last start.
 func (v *View) hasUntestedKeys(i *Instance) bool {
-	return v.Has(FeatureTestedKeys) && i.TestedKeys != v.startTestedHash(i)
+	hash := v.startTestedHash(i)
+	return v.Has(FeatureTestedKeys) && hash != "" && hash != i.TestedKeys
 }
 
 // keepKeysTested records the present keys of the running containers as tested, if the command has enabled FeatureTestedKeys. Their

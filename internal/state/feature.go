@@ -131,7 +131,6 @@ const (
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 	FeatureSetuidOption      Feature = 6 // security.setuid on disks
 	FeatureStartedWith       Feature = 6 // Instance.StartedWith
-	FeatureStoppingHolders   Feature = 6 // a member that is stopping protects no instance, as its holder or by its vote
 	FeatureSuspensions       Feature = 6 // Protection.Suspended, by which the age of a replica is judged at its owner's failure
 	FeatureTenantHostNames   Feature = 6 // by default, a network that tenants can use does not serve the host's /etc/hosts
 	FeatureTestedKeys        Feature = 6 // Instance.TestedKeys

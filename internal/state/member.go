@@ -99,7 +99,8 @@ type Member struct {
 	// Stopping is set by a member that is about to stop, and unset at its next start. Another member that can do so
 	// takes over its database role.
 	Stopping bool `json:"stopping,omitempty"`
-	// ShutDown says that a Stopping member has also stopped its containers. It is set from command version 6 on.
+	// ShutDown says that the member stops its containers too. A holder sets it when it begins that, and others together with Stopping.
+	// It is set from command version 6 on.
 	ShutDown bool `json:"shut_down,omitempty"`
 	// Removal is set while the member is being removed; nil otherwise.
 	Removal *Removal `json:"removal,omitempty"`

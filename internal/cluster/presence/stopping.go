@@ -9,7 +9,7 @@ import (
 	"incusd/internal/state"
 )
 
-// ClearStopping clears the flag Stopping in this member's row whenever it is set although stopping returns false. An
+// ClearStopping clears Stopping and ShutDown in this member's row whenever one is set although stopping returns false. An
 // earlier run of the daemon has left it, and a stopping member is never promoted. ClearStopping returns when ctx ends.
 func ClearStopping(ctx context.Context, env controller.Env, stopping func() bool) {
 	const retryInterval, timeout = time.Second, 5 * time.Second
@@ -19,7 +19,7 @@ func ClearStopping(ctx context.Context, env controller.Env, stopping func() bool
 	}
 	loop.Run(ctx, env, func(ctx context.Context, pass *controller.Pass) error {
 		m, ok := pass.View.Member(env.Store.ID())
-		if !ok || !m.Stopping || stopping() {
+		if !ok || !m.Stopping && !m.ShutDown || stopping() {
 			return nil
 		}
 		return env.ProposeWithin(ctx, timeout, state.KindMemberStopping, state.MemberStopping{ID: m.ID, Stopping: false}, nil)

@@ -39,6 +39,8 @@ func TestContainerIsNotProtectedUntilItHasStartedWithItsLowLevelKeys(t *testing.
 			c.requireShown(api.FailoverUnprotected, remedy)
 			set(c, key, "mkdir errno 1")
 			c.requireShown(api.FailoverProtected, "")
+			set(c, key, "")
+			c.requireShown(api.FailoverProtected, "")
 		},
 		"a failed restart and a new daemon do not": func(c *failoverCluster) {
 			set(c, key, "mkdri errno 1")
@@ -77,7 +79,7 @@ func TestMemberThatStopsProtectsNothing(t *testing.T) {
 		c.awaitState(c.owner, api.FailoverProtected, "")
 	}
 	failoverTest(t, 1, map[string]func(*failoverCluster){
-		"the holder has shut down": func(c *failoverCluster) { shutsDown(c, c.holder, "is stopping or has stopped") },
+		"the holder has shut down": func(c *failoverCluster) { shutsDown(c, c.holder, "is shutting down") },
 		"a voter has shut down":    func(c *failoverCluster) { shutsDown(c, c.third, "no quorum without the owner") },
 		"the holder waits for its containers": func(c *failoverCluster) {
 			post := fixture.EmptyInstance("slow")
@@ -92,16 +94,12 @@ func TestMemberThatStopsProtectsNothing(t *testing.T) {
 			})
 			var shutdown sync.WaitGroup
 			shutdown.Go(func() { c.shutDown(c.holder) })
-			finish := sync.OnceFunc(func() {
-				close(stopped)
-				shutdown.Wait()
-			})
-			defer finish()
+			defer shutdown.Wait()
+			defer close(stopped)
 			c.Advance(5 * time.Second)
-			c.requireShown(api.FailoverUnprotected, "is stopping or has stopped")
-			finish()
-			if m, _ := c.owner.View().MemberByName("m3"); !m.ShutDown {
-				c.t.Error("the end of the shutdown is not recorded")
+			c.requireShown(api.FailoverUnprotected, "is shutting down")
+			if m, _ := c.owner.View().MemberByName("m3"); m.Stopping {
+				c.t.Error("the holder offers its vote before its last rounds")
 			}
 		},
 	})
