@@ -114,7 +114,7 @@ func inProject(s *Server, c *call) (*raftstore.View, error) {
 func inNetwork(s *Server, c *call) (*raftstore.View, error) {
 	view, scope, err := s.scoped(c)
 	if err == nil {
-		_, err = entities.Network(view, scope.name, c.name("name"), "")
+		_, err = c.network(view, scope.name, "")
 	}
 	return view, err
 }

@@ -399,6 +399,9 @@ func TestEveryRouteAllowsTheRightCallers(t *testing.T) {
 
 // stubRoutes returns the routes with handlers that only say that they were reached.
 func (b *fixture) stubRoutes() []Route {
+	if _, ok := b.store.Local().Pool("name"); !ok { // the one in pathOf, without which a restricted client reaches no handler
+		b.mustPropose(state.KindEntityDefine, state.EntityDefine{ID: "name", Kind: state.EntityPool, Name: "name", Type: "dir", MemberID: b.store.id})
+	}
 	reached := reply{status: http.StatusAccepted}
 	routes := Routes()
 	for i := range routes {

@@ -93,7 +93,10 @@ func (f fakeDrivers) Interfaces() ([]api.Network, error) {
 		{NetworkPut: put, Name: "eth0", Type: "physical", UsedBy: []string{}}, {NetworkPut: put, Name: "veth1a2b", Type: "unknown", UsedBy: []string{}},
 	}, nil
 }
-func (f fakeDrivers) State(string) (*api.NetworkState, error) {
+func (f fakeDrivers) State(name string) (*api.NetworkState, error) {
+	if name == missingName {
+		return nil, api.Errorf(api.NotFound, "Network interface %q not found", name)
+	}
 	return &api.NetworkState{Addresses: []api.NetworkStateAddress{}, State: f.at()}, nil
 }
 func (f fakeDrivers) Leases(network.Network) ([]api.NetworkLease, error) {

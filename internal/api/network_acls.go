@@ -15,6 +15,9 @@ import (
 // only the packets of its own projects' instances.
 func (s *Server) aclLogGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	acl, err := entities.ACLs.Find(view, scope.name, c.name("name"))
+	if err == nil && !c.tenant(view.View).SeesObject(scope.name, acl) {
+		err = entities.ACLs.Kind.ErrNotFound()
+	}
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}

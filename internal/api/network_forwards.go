@@ -33,6 +33,9 @@ func showForward(c *call, view *raftstore.View, row *state.Forward) api.NetworkF
 // networkForwardsGet lists a network's forwards on all members: GET /1.0/networks/NAME/forwards. Like its leases, they are
 // hidden from a client that may only use the network.
 func (s *Server) networkForwardsGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
+	if _, err := c.network(view, scope.name, ""); err != nil {
+		return reply{}, unlessStale(view, api.AsError(err))
+	}
 	network, rows, err := forwards.List(view, s.forwardRef(c, scope.name))
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"net/url"
 	"slices"
 	"strings"
@@ -70,10 +71,7 @@ func isPair(n api.Network) bool { return strings.HasPrefix(n.Name, "veth") }
 
 // networkGet shows a network, or an interface of one member: GET /1.0/networks/NAME.
 func (s *Server) networkGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
-	if !view.Tenant(c.caller.requestor()).SeesNetwork(scope.name, c.name("name")) {
-		return reply{}, unlessStale(view, api.Errorf(api.NotFound, "Network not found"))
-	}
-	network, err := entities.Network(view, scope.name, c.name("name"), s.on(c, view))
+	network, err := c.network(view, scope.name, s.on(c, view))
 	if err == nil {
 		return s.shownNetwork(c, view, network), nil
 	}
@@ -89,11 +87,19 @@ func (s *Server) networkGet(c *call, view *raftstore.View, scope projectScope) (
 		return reply{}, failure
 	}
 	for _, found := range interfaces {
-		if found.Name == c.name("name") {
+		if found.Name == c.name("name") && c.tenant(view.View).SeesNetwork(scope.name, found.Name) {
 			return s.shownNetwork(c, view, &found), nil
 		}
 	}
 	return reply{}, unlessStale(view, api.AsError(err))
+}
+
+// network returns the managed network in the request's path, like entities.Network. One that the caller may not know of is missing.
+func (c *call) network(view *raftstore.View, project, member string) (*api.Network, error) {
+	if !c.tenant(view.View).SeesNetwork(project, c.name("name")) {
+		return nil, api.Errorf(api.NotFound, "Network not found")
+	}
+	return entities.Network(view, project, c.name("name"), member)
 }
 
 // shownNetwork returns the answer with a network, without what the caller may not see.
@@ -189,6 +195,9 @@ func (s *Server) networkStateGet(c *call, view *raftstore.View, scope projectSco
 		return reply{}, api.Errorf(api.NotFound, "Network not found")
 	}
 	state, err := s.cfg.Entities.NetworkState(c.Context(), c.name("name"))
+	if c.caller.kind == RestrictedClient && errors.Is(err, api.NotFound) { // the same as for a hidden one
+		err = api.Errorf(api.NotFound, "Network not found")
+	}
 	return reply{metadata: state}, err
 }
 
@@ -199,7 +208,7 @@ func isGateway(l api.NetworkLease) bool { return l.Type == "gateway" }
 // all members that answer. If target= names this member, or if another member asks, it lists only those given out
 // here.
 func (s *Server) networkLeasesGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
-	if _, err := entities.Network(view, scope.name, c.name("name"), ""); err != nil {
+	if _, err := c.network(view, scope.name, ""); err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
 	if c.caller.mayUse(view.Owner(scope.name, state.ProjectFeatureNetworks)) != nil {

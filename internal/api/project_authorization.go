@@ -149,6 +149,34 @@ func (s *Server) authorizeProject(rt *Route, c *call) error {
 		owner, words, scope.name).WithHint("%s", hint)
 }
 
+// authorizePool is knownPool for the pool in a route's path.
+func (s *Server) authorizePool(rt *Route, c *call) error {
+	if !strings.HasPrefix(rt.Path, "/1.0/storage-pools/{name}") {
+		return nil
+	}
+	return s.knownPool(c, c.name("name"))
+}
+
+// knownPool gives a restricted client one answer for a pool that is missing, and for one that it may not know of. It knows a pool that
+// its projects still use. The name may be empty.
+func (s *Server) knownPool(c *call, name string) error {
+	if c.caller.kind != RestrictedClient || name == "" {
+		return nil
+	}
+	isKnown := func(view *raftstore.View) bool {
+		pool, ok := view.Pool(name)
+		return ok && (c.seesPool(view, pool.Name) || len(c.caller.visible(view.UsedBy(pool))) > 0)
+	}
+	if isKnown(s.cfg.Store.Local()) {
+		return nil
+	}
+	view, err := s.viewFor(c)
+	if err != nil || isKnown(view) {
+		return err
+	}
+	return unlessStale(view, api.Errorf(api.NotFound, "Storage pool not found"))
+}
+
 // mayTarget refuses a restricted client that wants to choose the member for an instance, if its project does not allow
 // that. Administrators may always choose.
 func (c *call) mayTarget(view *raftstore.View, project string) error {

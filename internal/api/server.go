@@ -268,6 +268,9 @@ func (s *Server) attempt(route *Route, c *call) (reply, error) {
 	if err := s.authorizeProject(route, c); err != nil {
 		return reply{}, err
 	}
+	if err := s.authorizePool(route, c); err != nil {
+		return reply{}, err
+	}
 	rep, err := s.dispatch(route, c)
 	if err := s.reauthorize(c, err); err != nil {
 		return reply{}, err

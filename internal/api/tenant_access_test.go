@@ -307,13 +307,76 @@ func TestRestrictedClientNeitherSeesNorJoinsTheNetworkOfAnotherProject(t *testin
 		s.want("not found", "GET", "/1.0/networks/zebranet", "")
 		s.want("not found", "GET", "/1.0/networks/zebranet/state", "")
 		s.want("not found", "GET", "/1.0/network-acls/zebranet", "")
-		s.want("not allowed", "PATCH", "/1.0/instances/plain", `{"devices":{"a":{"type":"nic","network":"br0","security.acls":"zebranet"}}}`)
+		s.want("Network ACL", "PATCH", "/1.0/instances/plain", `{"devices":{"a":{"type":"nic","network":"br0","security.acls":"zebranet"}}}`)
 		for _, path := range []string{"/1.0/instances/plain", "/1.0/profiles/default"} {
-			s.want("belongs to other projects", "PATCH", path, `{"devices":{"a":{"type":"nic","network":"zebranet"}}}`)
-			if !restricted {
-				s.want("belongs to other projects", "PATCH", path, `{"devices":{"a":{"type":"nic","nictype":"bridged","parent":"zebranet"}}}`)
-			}
+			s.want("Network not found", "PATCH", path, `{"devices":{"a":{"type":"nic","network":"zebranet"}}}`)
+			s.want("Only managed", "PATCH", path, `{"devices":{"a":{"type":"nic","nictype":"bridged","parent":"zebranet"}}}`)
 		}
+	}
+}
+
+// missingName is the name of no object, and of no interface of the fake hosts.
+const missingName = "okapi"
+
+func TestRestrictedClientCannotTellAHiddenNameFromAMissingOne(t *testing.T) {
+	for _, kind := range []string{"ordinary", "closed", "team"} {
+		t.Run(kind, func(t *testing.T) {
+			s := newShop(t, kind != "ordinary")
+			s.send("POST", "/1.0/network-acls", `{"name":"zebra"}`, 201)
+			s.send("POST", "/1.0/networks", `{"name":"br0"}`, 201)
+			s.send("POST", "/1.0/networks", `{"name":"zebra","config":{"security.isolated":"true","security.acls":"zebra"}}`, 201)
+			s.send("POST", "/1.0/projects", `{"name":"zebra","config":{"restricted":"true","restricted.networks.access":"zebra"}}`, 201)
+			s.send("POST", "/1.0/profiles?project=zebra", `{"name":"zebra"}`, 201)
+			if kind == "team" {
+				s.send("POST", "/1.0/storage-pools", `{"name":"zebra","driver":"dir"}`, 201)
+				s.set("restricted.networks.access", "br0")
+				s.set("restricted.storage-pools.access", "local")
+			}
+			compare := func(method, path string, body func(name string) string) {
+				t.Helper()
+				answer := func(name string) string {
+					return strings.ReplaceAll(s.try(s.cert, method, strings.ReplaceAll(path, "NAME", name), body(name)), name, "NAME")
+				}
+				if hidden, missing := answer("zebra"), answer(missingName); hidden != missing {
+					t.Errorf("%s %s %.200q:\nhidden:  %s\nmissing: %s", method, path, body("NAME"), hidden, missing)
+				}
+			}
+			send := func(method, path, body string) {
+				t.Helper()
+				compare(method, path, func(name string) string { return strings.ReplaceAll(body, "NAME", name) })
+			}
+			names := strings.NewReplacer("{name}", "NAME", "{type}", "custom", "{", "", "}", "")
+			for _, route := range Routes() {
+				for _, list := range []string{"networks", "network-acls", "storage-pools", "projects", "profiles"} {
+					if strings.HasPrefix(route.Path, "/1.0/"+list+"/{name}") {
+						send(route.Method, names.Replace(route.Path), "{}")
+					}
+				}
+			}
+			for _, device := range []string{
+				`"type":"nic","network":"NAME"`, `"type":"nic","network":"NAME","ipv4.address":"198.51.100.9"`,
+				`"type":"nic","nictype":"bridged","parent":"NAME","ipv4.address":"198.51.100.9"`, `"type":"nic","nictype":"macvlan","parent":"NAME"`,
+				`"type":"nic","network":"br0","security.acls":"NAME"`, `"type":"disk","pool":"NAME","source":"v","path":"/v"`,
+				`"type":"disk","pool":"NAME","path":"/"`,
+			} {
+				settings := `"devices":{"root":{` + device + `}}`
+				if !strings.Contains(device, `"path":"/"`) {
+					settings = `"devices":{"d":{` + device + `}}`
+				}
+				send("PATCH", "/1.0/instances/plain", "{"+settings+"}")
+				send("PATCH", "/1.0/profiles/default", "{"+settings+"}")
+				send("POST", "/1.0/profiles", `{"name":"new",`+settings+"}")
+				send("POST", "/1.0/instances", `{"name":"new","source":{"type":"none"},`+settings+"}")
+				send("POST", "/1.0/instances", `{"name":"new","source":{"type":"copy","source":"plain"},`+settings+"}")
+				compare("POST", "/1.0/instances", func(name string) string { return archiveWith(t, strings.ReplaceAll(settings, "NAME", name)) })
+			}
+			send("POST", "/1.0/instances/plain", `{"migration":true,"pool":"NAME"}`)
+			send("POST", "/1.0/instances/plain", `{"migration":true,"project":"NAME"}`)
+			send("POST", "/1.0/instances", `{"name":"new","source":{"type":"none"},"profiles":["NAME"]}`)
+			s.admin("POST", shopVolumes, `{"name":"own","type":"custom"}`)
+			send("POST", shopVolumes, `{"name":"new","type":"custom","source":{"type":"copy","pool":"NAME","name":"v"}}`)
+			send("POST", shopVolumes+"/custom/own", `{"name":"own","pool":"NAME"}`)
+		})
 	}
 }
 

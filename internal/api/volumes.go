@@ -191,6 +191,10 @@ func (s *Server) volumesPost(c *call, post api.StorageVolumesPost) (reply, error
 		return s.volumeFromRemote(c, view, at, post)
 	}
 	if hasValues(post.Source) {
+		pool, _ := post.Source["pool"].(string)
+		if err := s.knownPool(c, pool); err != nil {
+			return reply{}, err
+		}
 		return s.volumeCopy(c, view, at, post)
 	}
 	if at.Target, err = s.volumeHome(c, view, at.Target); err != nil {
@@ -247,6 +251,9 @@ func (s *Server) volumePost(c *call) (reply, error) {
 	}
 	post, err := rereadBody[api.StorageVolumePost](c)
 	if err != nil {
+		return reply{}, err
+	}
+	if err := s.knownPool(c, post.Pool); err != nil {
 		return reply{}, err
 	}
 	if isVolumeMove(s.cfg.Store.Local().View, at, post) {

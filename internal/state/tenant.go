@@ -103,6 +103,9 @@ func (t *Tenant) addedViolation(kind string, old, next *Profile) *api.Error {
 			collect.Put(&added.Devices, name, device)
 		}
 	}
+	if err := t.nameViolation(kind, old, next); err != nil {
+		return err
+	}
 	if err := t.nicViolation(old, next); err != nil {
 		return err
 	}

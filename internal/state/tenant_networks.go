@@ -38,7 +38,86 @@ func (t *Tenant) SeesObject(project string, row any) bool {
 	return len(users) == 0 || slices.ContainsFunc(users, func(network *Entity) bool { return !t.isExcludedFrom(network, project) })
 }
 
-// nicViolation returns the refusal of a NIC to which the tenant gives a network, an ACL or a MAC address of other projects; nil if there
+// PermitNames refuses the pools, networks and ACLs that the tenant newly names in the devices of an instance, and may not know of. The
+// error is the same whether or not they exist. So it must precede any validation that looks them up. old may be nil.
+func (t *Tenant) PermitNames(old, next *Instance) error {
+	if err := t.nameViolation("instance", old.localOrNil(), next.local()); err != nil {
+		return err
+	}
+	return nil
+}
+
+// PermitProfileNames is PermitNames for a profile of a project.
+func (t *Tenant) PermitProfileNames(project string, old, next *Profile) error {
+	if err := t.nameViolation("profile", old, &Profile{Project: project, Name: next.Name, Devices: next.Devices}); err != nil {
+		return err
+	}
+	return nil
+}
+
+func (t *Tenant) nameViolation(kind string, old, next *Profile) *api.Error {
+	if t == nil {
+		return nil
+	}
+	for _, name := range changedDevices(old, next) {
+		device := next.Devices[name]
+		isUnknown, missing := t.unknownName(next.Project, cmp.Or(old, &Profile{}).Devices[name], device)
+		if !isUnknown {
+			continue
+		}
+		alone := &Profile{Name: next.Name, Devices: map[string]map[string]string{name: device}}
+		if all := t.rules(next.Project).deviceViolations(kind, alone); len(all) > 0 {
+			return reword(all[0].err)
+		}
+		if missing != nil {
+			return api.Errorf(missing.Reason, "Device validation failed for %q: %s", name, missing.Message).WithHint("%s", missing.Hint)
+		}
+	}
+	return nil
+}
+
+// unknownName reports whether a device has a new name that is missing or hidden. missing is the error for it; nil if only the
+// restrictions can refuse it, as for an interface of the host.
+func (t *Tenant) unknownName(project string, had, device map[string]string) (isUnknown bool, missing *api.Error) {
+	isNew := func(key string) bool { return device[key] != "" && device[key] != had[key] }
+	if device["type"] == "disk" {
+		p, ok := t.view.Project(project)
+		return ok && isNew("pool") && !p.allowsPool(device["pool"]), nil
+	}
+	if device["type"] != "nic" {
+		return false, nil
+	}
+	if isNew("network") && !t.knowsNetwork(project, device["network"]) {
+		return true, api.Errorf(api.NotFound, "Network not found: %.80s", device["network"]).WithHint("see incus network list")
+	}
+	if isNew("parent") && !t.knowsNetwork(project, device["parent"]) {
+		return true, nil
+	}
+	if t.view.IsRestricted(project) { // it can name only the ACLs that it was granted
+		return false, nil
+	}
+	for _, name := range api.ParseList(device[ACLsKey]) {
+		acl, ok := t.view.ACL(t.view.Owner(project, ProjectFeatureNetworks), name)
+		if (!ok || !t.SeesObject(project, acl)) && !slices.Contains(api.ParseList(had[ACLsKey]), name) {
+			return true, api.Errorf(api.ConfigInvalid, "Network ACL %.80q does not exist", name).WithHint("see incus network acl list")
+		}
+	}
+	return false, nil
+}
+
+// knowsNetwork reports whether a managed network exists, and the project sees it or has a NIC there already. The NICs of a lost
+// instance are known only to its backup, so its restore may name any network that the project's keys allow.
+func (t *Tenant) knowsNetwork(project, name string) bool {
+	_, exists := t.view.Network(t.view.Owner(project, ProjectFeatureNetworks), name)
+	if !exists || !t.view.ShowsNetwork(project, name, true) {
+		return false
+	}
+	isLost := func(l *Loss) bool { return l.Project == project && l.Instance != nil }
+	return t.SeesNetwork(project, name) || len(t.view.ForeignAttachments(project)[name]) > 0 ||
+		t.view.IsRestricted(project) && slices.ContainsFunc(t.view.Losses(), isLost)
+}
+
+// nicViolation returns the refusal of a NIC to which the tenant gives a network or a MAC address of other projects; nil if there
 // is none. old may be nil.
 func (t *Tenant) nicViolation(old, next *Profile) *api.Error {
 	had := cmp.Or(old, &Profile{})
@@ -75,12 +154,6 @@ func (t *Tenant) attachmentViolation(project string, had, device map[string]stri
 	for _, network := range networksOf(device) {
 		if t.isExcludedFrom(network, project) && !slices.Contains(networksOf(had), network) {
 			return errForeignNetwork(network.Name, project)
-		}
-	}
-	for _, name := range api.ParseList(device[ACLsKey]) {
-		acl, ok := t.view.ACL(t.view.Owner(project, ProjectFeatureNetworks), name)
-		if ok && !t.SeesObject(project, acl) && !slices.Contains(api.ParseList(had[ACLsKey]), name) {
-			return forbidden("Network ACL %.80q not allowed in project", name).WithHint("it belongs to other projects; use another one")
 		}
 	}
 	return nil

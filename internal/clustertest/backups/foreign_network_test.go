@@ -31,7 +31,7 @@ func TestRestoreKeepsAnAttachmentToAForeignNetwork(t *testing.T) {
 		// Once the project has left the network, only an administrator can bring it back there.
 		c.deleteTenantsInstance("red")
 		c.must(red.DeleteProfile(c.Context(), "attached"))
-		requireReason(t, restore(red, api.OffsiteRestorePost{}), api.ProjectRestricted, "bluenet")
+		requireReason(t, restore(red, api.OffsiteRestorePost{}), api.NotFound, "bluenet")
 		c.must(restore(c.api.WithProject("red"), api.OffsiteRestorePost{}))
 	})
 }

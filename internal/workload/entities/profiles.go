@@ -25,10 +25,13 @@ func (s *Service) CreateProfile(ctx context.Context, project string, post api.Pr
 	if err != nil {
 		return err
 	}
+	row := profileRow(view.Owner(project, state.ProjectFeatureProfiles), post.Name, post.ProfilePut)
+	if err := view.Tenant(by).PermitProfileNames(project, nil, &row); err != nil {
+		return err
+	}
 	if err := checkProfile(ctx, view, project, api.ProfilePut{}, post.ProfilePut); err != nil {
 		return err
 	}
-	row := profileRow(view.Owner(project, state.ProjectFeatureProfiles), post.Name, post.ProfilePut)
 	if err := view.Tenant(by).PermitProfile(project, nil, &row); err != nil {
 		return err
 	}
@@ -59,13 +62,16 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 		if err != nil {
 			return err
 		}
+		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
+		if err := view.Tenant(by).PermitProfileNames(project, row, &body.Profile); err != nil {
+			return err
+		}
 		if err := checkProfile(ctx, view, row.Project, now.ProfilePut, put); err != nil {
 			return err
 		}
 		if err := checkUsersCredentials(view, row, put.Config); err != nil {
 			return err
 		}
-		body := state.ProfileUpdate{Profile: profileRow(row.Project, name, put), Expect: row.Hash()}
 		if err := view.Tenant(by).PermitProfile(project, row, &body.Profile); err != nil {
 			return err
 		}

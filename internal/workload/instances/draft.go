@@ -83,6 +83,9 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 		return nil, err
 	}
 	validate.DropUnsafeVolatile(view.View, i, by)
+	if err := view.Tenant(by).PermitNames(nil, i); err != nil {
+		return nil, err
+	}
 	err := validate.Config(view.View, &state.Instance{Project: project}, i)
 	if err == nil {
 		_, err = h.rootVolume(view.View, i)

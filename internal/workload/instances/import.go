@@ -49,6 +49,9 @@ type Import struct {
 // lists everything that is missing.
 func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive, by *api.EventRequestor) (*Import, error) {
 	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
+	if err := view.Tenant(by).PermitNames(nil, target.Row()); err != nil {
+		return nil, adapt.WithOverrideHint(err)
+	}
 	if err := target.Check(); err != nil {
 		return nil, err
 	}
@@ -87,7 +90,7 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	if err := view.PermitSnapshots(project, root.pool.Name, size, len(a.Snapshots)); err != nil {
 		return nil, fmt.Errorf("The instance has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
 	}
-	snaps, unrestorable, err := s.DraftSnapshots(view.View, i, a)
+	snaps, unrestorable, err := s.draftSnapshots(view.View, i, a, view.Tenant(by))
 	if err != nil {
 		return nil, err
 	}
@@ -128,14 +131,20 @@ func (s *Service) DraftRefill(view *state.View, i *state.Instance, a adapt.Archi
 // A snapshot is history: it may name objects that were deleted since, or settings that the project forbids by now. Its
 // settings take effect only by a restore or a copy, which validate them. So an invalid one causes a warning, not an error.
 func (s *Service) DraftSnapshots(view *state.View, i *state.Instance, a adapt.Archive) (rows []state.Snapshot, warnings []string, err error) {
+	return s.draftSnapshots(view, i, a, nil)
+}
+
+// draftSnapshots is DraftSnapshots with warnings that reveal no hidden name to a tenant.
+func (s *Service) draftSnapshots(view *state.View, i *state.Instance, a adapt.Archive,
+	tenant *state.Tenant) (rows []state.Snapshot, warnings []string, err error) {
 	target := adapt.NewTarget(view, i.Project, s.cfg.Store.ID(), a)
 	var problems []string
 	for n, from := range a.Snapshots {
 		original, overridden := target.Snapshot(n)
 		snap := draftSnapshot(i, from, original)
-		if checkRestorable(view, i, &snap) != nil {
+		if checkRestorable(view, i, &snap, tenant) != nil {
 			snap = draftSnapshot(i, from, overridden)
-			if err := checkRestorable(view, i, &snap); err != nil {
+			if err := checkRestorable(view, i, &snap, tenant); err != nil {
 				const format = "snapshot %+.80q can be restored only with --diskonly until this is resolved: %s"
 				problems = append(problems, fmt.Sprintf(format, from.Name, support.Cause(err)))
 			}
@@ -181,8 +190,11 @@ func draftSnapshot(i *state.Instance, from api.InstanceSnapshot, put api.Instanc
 }
 
 // checkRestorable validates the settings of a snapshot as those of a new instance.
-func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot) error {
+func checkRestorable(view *state.View, i *state.Instance, snap *state.Snapshot, tenant *state.Tenant) error {
 	then := snap.Of(i)
+	if err := tenant.PermitNames(i, then); err != nil {
+		return err
+	}
 	if err := validate.Profiles(view, i.Project, then.Profiles); err != nil {
 		return err
 	}

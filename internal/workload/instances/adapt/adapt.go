@@ -107,6 +107,13 @@ func (t *Target) Instance() (put api.InstancePut, warnings []string) {
 	return put, warnings
 }
 
+// Row returns the instance as a row without an ID.
+func (t *Target) Row() *state.Instance {
+	i := t.row(t.current())
+	i.Name = t.archive.Instance.Name
+	return i
+}
+
 func (t *Target) current() api.InstancePut {
 	i := t.archive.Instance
 	return t.override(t.place(i.InstancePut, i.ExpandedDevices), true)

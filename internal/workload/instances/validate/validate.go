@@ -79,6 +79,9 @@ func Update(view *state.View, before, after *state.Instance, by *api.EventReques
 	if err := checkCounts(after); err != nil {
 		return err
 	}
+	if err := view.Tenant(by).PermitNames(before, after); err != nil {
+		return err
+	}
 	if err := cmp.Or(permitVolatile(view, before, after, by), Config(view, before, after), ForType(view, before, after)); err != nil {
 		return err
 	}
