@@ -2,10 +2,12 @@ package api
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/workload/instances/idmap"
 )
 
 // idKeys returns the keys of an instance that a client must send back, as a part of a JSON object.
@@ -58,11 +60,12 @@ func TestInstanceKeepsItsIDMap(t *testing.T) {
 		}
 	}
 	one, two := create("one", `"security.idmap.isolated":"true"`), create("two", `"security.idmap.isolated":"true"`)
-	if one["volatile.idmap.base"] != "1065536" || two["volatile.idmap.base"] != "1131072" {
+	first, second := fmt.Sprint(idmap.IsolatedRange().Base), fmt.Sprint(idmap.IsolatedRange().Base+65536)
+	if one["volatile.idmap.base"] != first || two["volatile.idmap.base"] != second {
 		t.Errorf("isolated containers begin at %s and %s", one["volatile.idmap.base"], two["volatile.idmap.base"])
 	}
-	b.send("PATCH", "/1.0/instances/two", `{"config":{"volatile.idmap.base":"1065536","security.idmap.size":"70000"}}`, 200)
-	if now := get[api.Instance](b, "/1.0/instances/two").Config; now["volatile.idmap.base"] != "1131072" || !strings.Contains(now["volatile.idmap.next"], `"Maprange":70000}`) {
+	b.send("PATCH", "/1.0/instances/two", `{"config":{"volatile.idmap.base":"`+first+`","security.idmap.size":"70000"}}`, 200)
+	if now := get[api.Instance](b, "/1.0/instances/two").Config; now["volatile.idmap.base"] != second || !strings.Contains(now["volatile.idmap.next"], `"Maprange":70000}`) {
 		t.Errorf("after a change it has %v", now)
 	}
 }

@@ -45,10 +45,9 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 		return nil
 	}
 	root := os.DirFS("/")
-	ids := idmap.HostRange()
 	problems := c.checkLXC()
 	if os.Geteuid() == 0 {
-		problems = append(problems, checkIDs(root, idRange{ids.Base, ids.Size})...)
+		problems = append(problems, checkIDs(root, idmap.HostRange())...)
 		problems = append(problems, checkCgroups(runtime.MissingControllers())...)
 		problems = append(problems, checkAppArmor(root)...)
 	}

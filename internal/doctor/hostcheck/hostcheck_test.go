@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"incusd/internal/workload/instances/idmap"
 )
 
 func TestIDRangesAndAppArmor(t *testing.T) {
@@ -24,7 +26,7 @@ func TestIDRangesAndAppArmor(t *testing.T) {
 	} {
 		root := fstest.MapFS{"proc/self/uid_map": {Data: []byte("0 0 4294967295")}, enabled: {Data: []byte("Y\n")}, "sbin/apparmor_parser": {Mode: 0o755}}
 		root[c.file] = &fstest.MapFile{Data: []byte(c.text)}
-		if got := fmt.Sprint(append(checkIDs(root, idRange{1e6, 1e9}), checkAppArmor(root)...)); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(append(checkIDs(root, idmap.Range{Base: 1e6, Size: 1e9}), checkAppArmor(root)...)); !strings.Contains(got, c.want) {
 			t.Errorf("%s = %q: %s, want %s", c.file, c.text, got, c.want)
 		}
 	}
@@ -33,11 +35,11 @@ func TestIDRangesAndAppArmor(t *testing.T) {
 func FuzzSuggestedRangeIsFree(f *testing.F) {
 	f.Add("a:1000000:5\n# b:1:1\nc:2000000:70000", "0 0 4294967295")
 	f.Fuzz(func(t *testing.T, subuid, idMap string) {
-		_, taken := parseDelegations(subuid)
-		free, ok := freeRange(parseIDMap(idMap), taken)
+		_, taken := idmap.ParseDelegations(subuid)
+		free, ok := idmap.FreeRange(1e6, idmap.ParseNamespace(idMap), taken)
 		for _, d := range taken {
-			if ok && d.overlaps(free) {
-				t.Errorf("%s overlaps %s", free, d.idRange)
+			if ok && d.Overlaps(free) {
+				t.Errorf("%s overlaps %s", free, d.Range)
 			}
 		}
 	})

@@ -1,7 +1,8 @@
 // Package idmap maps the user and group IDs of unprivileged containers to IDs of the host.
 //
 // By default all containers share the host's range. With security.idmap.isolated a container gets a range of its own,
-// which its member allocates at the latest before each start. The map is stored in the instance's volatile.idmap keys.
+// which its member allocates at the latest before each start, above the shared one if the host allows that. The map is
+// stored in the instance's volatile.idmap keys.
 package idmap
 
 import (
@@ -9,7 +10,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,35 +24,6 @@ import (
 // isolatedSize is the default size of an isolated container's range. As many IDs at the start of the host's range are
 // never allocated.
 const isolatedSize = 65_536
-
-// Range is a range of user and group IDs of the host.
-type Range struct{ Base, Size uint64 }
-
-func (r Range) end() uint64 { return r.Base + r.Size }
-
-func (r Range) overlaps(other Range) bool { return r.Base < other.end() && other.Base < r.end() }
-
-// HostRange returns the range for containers: the one that both /etc/subuid and /etc/subgid give root, or a default.
-func HostRange() Range {
-	users, _ := os.ReadFile("/etc/subuid")
-	groups, _ := os.ReadFile("/etc/subgid")
-	return rangeForRoot(string(users), string(groups))
-}
-
-func rangeForRoot(users, groups string) Range {
-	for line := range strings.Lines(users) {
-		fields := strings.Split(strings.TrimSpace(line), ":")
-		if len(fields) != 3 || fields[0] != "root" && fields[0] != "0" || !slices.Contains(strings.Fields(groups), strings.TrimSpace(line)) {
-			continue
-		}
-		base, err := strconv.ParseUint(fields[1], 10, 32)
-		size, err2 := strconv.ParseUint(fields[2], 10, 32)
-		if err == nil && err2 == nil && base > 0 && size >= isolatedSize {
-			return Range{base, size}
-		}
-	}
-	return Range{1_000_000, 1_000_000_000}
-}
 
 // storedRange is the JSON form of a range in the volatile.idmap keys.
 type storedRange struct {
@@ -121,7 +92,7 @@ func Assign(view *state.View, i *state.Instance) error {
 			}
 		}
 		var err error
-		if host, err = isolate(host, taken, config, i.Config["volatile.idmap.base"]); err != nil {
+		if host, err = isolate(host, IsolatedRange(), taken, config, i.Config["volatile.idmap.base"]); err != nil {
 			return err
 		}
 		base = strconv.FormatUint(host.Base, 10)
@@ -160,8 +131,9 @@ func isShared(host Range, ids runtime.IDs) bool {
 	return uint64(r.Outside) == host.Base+uint64(r.Inside) || uint64(r.Size) >= host.Size
 }
 
-// isolate allocates an isolated range: the configured one, the previous one if it is still free, or the first free one.
-func isolate(host Range, taken []Range, config map[string]string, previous string) (Range, error) {
+// isolate allocates an isolated range: the configured one, the previous one if it is still free, or the first free one in
+// pool. The previous one may also lie in the host's shared range.
+func isolate(host, pool Range, taken []Range, config map[string]string, previous string) (Range, error) {
 	own := Range{Size: isolatedSize}
 	if size := config["security.idmap.size"]; size != "" {
 		n, err := strconv.ParseUint(size, 10, 32)
@@ -170,7 +142,7 @@ func isolate(host Range, taken []Range, config map[string]string, previous strin
 		}
 		own.Size = n
 	}
-	isTaken := func(r Range) bool { return slices.ContainsFunc(taken, r.overlaps) }
+	isTaken := func(r Range) bool { return slices.ContainsFunc(taken, r.Overlaps) }
 	if base := config["security.idmap.base"]; base != "" {
 		n, err := strconv.ParseUint(base, 10, 32)
 		own.Base = n
@@ -179,24 +151,23 @@ func isolate(host Range, taken []Range, config map[string]string, previous strin
 		}
 		return own, nil
 	}
-	first := host.Base + isolatedSize
-	fits := func() bool { return own.Base >= first && own.end() <= host.end() && !isTaken(own) }
+	fitsIn := func(r Range) bool { return r.Contains(own) && !isTaken(own) }
 	own.Base, _ = strconv.ParseUint(previous, 10, 32)
-	if fits() {
+	if fitsIn(pool) || fitsIn(host.withoutFirst()) {
 		return own, nil
 	}
-	starts := []uint64{first} // a free range starts here or at the end of another
+	starts := []uint64{pool.Base} // a free range starts here or at the end of another
 	for _, r := range taken {
 		starts = append(starts, r.end())
 	}
 	slices.Sort(starts)
 	for _, own.Base = range starts {
-		if fits() {
+		if fitsIn(pool) {
 			return own, nil
 		}
 	}
 	return own, api.Errorf(api.BadRequest, "Not enough uid/gid available for the container").
-		WithHint("containers on this host can use the IDs from %d to %d; see security.idmap.size", first, host.end()-1)
+		WithHint("containers on this host can use the IDs from %d to %d; see security.idmap.size", pool.Base, pool.end()-1)
 }
 
 // withRawMap maps r to the container IDs from 0, except for those that the lines of raw.idmap map elsewhere.
@@ -211,7 +182,7 @@ func withRawMap(r Range, lines string) (runtime.IDs, error) {
 		if err != nil {
 			return nil, err
 		}
-		if r.overlaps(Range{uint64(given.Outside), uint64(given.Size)}) {
+		if r.Overlaps(Range{uint64(given.Outside), uint64(given.Size)}) {
 			return nil, api.Errorf(api.BadRequest, "Invalid ID map line: %s: these host IDs are already mapped into the container", strings.TrimSpace(line))
 		}
 		if fields[0] != "gid" {
@@ -269,7 +240,7 @@ func fillGaps(r Range, given runtime.IDs, kind runtime.IDRange) (runtime.IDs, er
 	for i, g := range given {
 		inside := uint64(g.Inside)
 		collides := func(other runtime.IDRange) bool {
-			return Range{uint64(other.Outside), uint64(other.Size)}.overlaps(Range{uint64(g.Outside), uint64(g.Size)})
+			return Range{uint64(other.Outside), uint64(other.Size)}.Overlaps(Range{uint64(g.Outside), uint64(g.Size)})
 		}
 		if i > 0 && inside < next || slices.ContainsFunc(given[:i], collides) {
 			return nil, api.Errorf(api.BadRequest, "Invalid ID map: lines of raw.idmap overlap")
@@ -286,14 +257,14 @@ func fillGaps(r Range, given runtime.IDs, kind runtime.IDRange) (runtime.IDs, er
 	return all, nil
 }
 
-// RawLines returns the lines of raw.idmap by which a map has got IDs from outside the host's range for containers.
+// RawLines returns the lines of raw.idmap by which a map has got IDs from outside the host's ranges for containers.
 func RawLines(ids runtime.IDs) (lines string) {
 	if len(ids) < 2 { // raw.idmap always splits a map
 		return ""
 	}
-	host := HostRange()
+	usual := []Range{HostRange(), IsolatedRange()}
 	for _, r := range ids {
-		if host.overlaps(Range{uint64(r.Outside), uint64(r.Size)}) {
+		if slices.ContainsFunc(usual, Range{uint64(r.Outside), uint64(r.Size)}.Overlaps) {
 			continue
 		}
 		kind := "gid"

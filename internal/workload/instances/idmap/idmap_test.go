@@ -49,9 +49,37 @@ func TestIsolatedRangesDoNotOverlap(t *testing.T) {
 		{map[string]string{"security.idmap.base": "0"}, "", 0, "security.idmap.base=0"},
 		{map[string]string{"security.idmap.size": "0"}, "", 0, "at least one ID"},
 	} {
-		got, err := isolate(host, taken, c.config, c.had)
+		got, err := isolate(host, host.withoutFirst(), taken, c.config, c.had)
 		if c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) || c.err == "" && (err != nil || got.Base != c.want) {
 			t.Errorf("%v, %q: %v %v, expected %d %s", c.config, c.had, got, err, c.want, c.err)
+		}
+	}
+}
+
+func TestIsolatedRangesLieAboveTheSharedOneIfTheHostAllowsThat(t *testing.T) {
+	const all, root = "0 0 4294967295", "root:1000000:1000000000\n"
+	above, inside := Range{1_001_000_000, 1_000_000_000}, Range{1_065_536, 999_934_464}
+	for _, c := range []struct {
+		delegations, namespace string
+		want                   Range
+	}{
+		{"", all, above},
+		{"me:100000:65536", all, above},
+		{"me:1001000000:65536", all, Range{1_001_065_536, 1_000_000_000}},
+		{root + "root:1001000000:1000000000", all, above},
+		{root + "root:1500000000:70000", all, Range{1_500_000_000, 70_000}},
+		{root, all, inside},
+		{root + "root:100000:70000", all, inside},
+		{"me:1001000000:2000000000", all, inside},
+		{"", "0 1000000 1001000000", inside},
+	} {
+		if got := rangeForIsolation(c.delegations, c.delegations, c.namespace); got != c.want {
+			t.Errorf("%q in %q: %v, expected %v", c.delegations, c.namespace, got, c.want)
+		}
+	}
+	for previous, want := range map[string]uint64{"": above.Base, "1065536": 1_065_536, "1001131072": 1_001_131_072} {
+		if got, err := isolate(Range{1_000_000, 1_000_000_000}, above, nil, nil, previous); err != nil || got.Base != want {
+			t.Errorf("after %q: %v %v, expected %d", previous, got, err, want)
 		}
 	}
 }
