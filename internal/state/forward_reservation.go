@@ -22,6 +22,13 @@ const (
 // A bridgeAddress is an address that a NIC has on a managed bridge. member is empty on an overlay, which spans all members.
 type bridgeAddress struct{ networkID, member, address string }
 
+// A nicAddress is a bridgeAddress with its NIC.
+type nicAddress struct {
+	bridgeAddress
+	device string
+	is4    bool
+}
+
 // forwardsAt returns the forwards that may lead to the address.
 func (tx *readTx) forwardsAt(at bridgeAddress) []*Forward {
 	return collect.Filter(tx.forwardsOfNetwork(at.networkID), func(f *Forward) bool { return at.member == "" || f.AppliesTo(at.member) })
@@ -35,7 +42,7 @@ func (tx *readTx) isReservedForOther(at bridgeAddress, project string) bool {
 }
 
 // bridgeAddresses returns the project of an instance, and its addresses other than the DHCP leases of ordinary bridges.
-func bridgeAddresses(txn *memdb.Txn, id string) (project string, all []bridgeAddress) {
+func bridgeAddresses(txn *memdb.Txn, id string) (project string, all []nicAddress) {
 	i, ok := instanceTable.get(txn, primary, id)
 	if !ok || i.Phase == InstanceDeleting {
 		return "", nil
@@ -51,7 +58,8 @@ func bridgeAddresses(txn *memdb.Txn, id string) (project string, all []bridgeAdd
 		for _, like := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 			for _, nic := range view.BridgedNICs(i, network, like) {
 				if nic.Address.IsValid() {
-					all = append(all, bridgeAddress{network.ID, keyIf(asOverlay(network) == nil, i.MemberID), nic.Address.String()})
+					at := bridgeAddress{network.ID, keyIf(asOverlay(network) == nil, i.MemberID), nic.Address.String()}
+					all = append(all, nicAddress{at, nic.Device, like.Is4()})
 				}
 			}
 		}
@@ -65,21 +73,70 @@ func (tx *transaction) followReservations(strict bool) error {
 	if !tx.has(FeatureTargetReservations) || forwardTable.size(tx.counts) == 0 {
 		return nil
 	}
+	includes := func(all []nicAddress, at nicAddress) bool {
+		return slices.ContainsFunc(all, func(other nicAddress) bool { return other.bridgeAddress == at.bridgeAddress })
+	}
 	for _, id := range distinct(tx.parents) {
 		formerProject, had := bridgeAddresses(tx.before, id)
 		project, has := bridgeAddresses(tx.Txn, id)
 		for _, at := range had {
-			if !slices.Contains(has, at) {
-				tx.reserve(at, formerProject)
+			if includes(has, at) {
+				continue
 			}
+			if err := tx.followTarget(at, has); err != nil {
+				return err
+			}
+			tx.reserve(at.bridgeAddress, formerProject)
 		}
 		for _, at := range has {
-			if strict && at.member != "" && !slices.Contains(had, at) && tx.isReservedForOther(at, project) {
+			if strict && at.member != "" && !includes(had, at) && tx.isReservedForOther(at.bridgeAddress, project) {
 				return api.Errorf(api.BadRequest, ipReserved, at.address).WithHint(ipReservedHint).WithCode(409)
 			}
 		}
 	}
 	return nil
+}
+
+// followTarget leads the forwards to an address that a NIC has given up to the NIC's new one, if has includes one. Only an overlay
+// knows that no other container uses that address. On an ordinary bridge it may be leased, so an edit is rejected instead.
+func (tx *transaction) followTarget(old nicAddress, has []nicAddress) error {
+	next, ok := collect.Find(has, func(at nicAddress) bool {
+		at.address = old.address
+		return at == old
+	})
+	if !ok || !tx.has(FeatureFollowedTargets) {
+		return nil
+	}
+	isEdit := tx.cmd.Kind == KindInstanceUpdate || tx.cmd.Kind == KindProfileUpdate
+	for _, f := range tx.forwardsAt(old.bridgeAddress) {
+		switch {
+		case !slices.Contains(f.Targets(), netip.MustParseAddr(old.address)):
+		case old.member == "":
+			tx.retarget(f, old.address, next.address)
+		case isEdit:
+			return api.Errorf(api.InUse, "The address %s of device %q is the target of a network forward", old.address, old.device).
+				WithHint("first change the target to %s, or remove it: incus network forward edit", next.address)
+		}
+	}
+	return nil
+}
+
+func (tx *transaction) retarget(f *Forward, from, to string) {
+	next := *f
+	next.Config, next.Ports = maps.Clone(f.Config), slices.Clone(f.Ports)
+	if next.Config[api.ForwardTargetKey] == from {
+		next.Config[api.ForwardTargetKey] = to
+	}
+	for n := range next.Ports {
+		if next.Ports[n].TargetAddress == from {
+			next.Ports[n].TargetAddress = to
+		}
+	}
+	next.Reserved = tx.reservationsFor(&next)
+	forwardTable.put(tx, &next)
+	if network, ok := entityTable.get(tx.Txn, primary, f.NetworkID); ok {
+		tx.emitForward(&next, network, "updated")
+	}
 }
 
 func (tx *transaction) reserve(at bridgeAddress, project string) {

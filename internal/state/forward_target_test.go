@@ -1,6 +1,7 @@
 package state
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -60,4 +61,35 @@ func TestTargetOfAForwardStaysReservedForItsProject(t *testing.T) {
 		w.must(KindForwardUpdate, ForwardUpdate{Forward: forwardOf(member, "192.0.2.2"), Expect: w.s.View().Forwards("br0")[0].Hash()})
 		w.must(KindInstanceCreate, atTarget("red", 2))
 	}
+}
+
+func (w *world) readdress(address string) InstanceUpdate {
+	return w.editDevices("i1", func(devices map[string]map[string]string) { devices["eth0"] = nicOf("ipv4.address=" + address) })
+}
+
+func TestForwardFollowsTheNewAddressOfItsTargetOnAnOverlay(t *testing.T) {
+	w := withOverlay(t)
+	w.launchOnBridge(1, "id1")
+	first := w.endpoint("i1").IPv4
+	w.forward("", "192.0.2.1", "target_address="+first, "tcp 81 10.0.0.200")
+	w.forward("id2", "192.0.2.2", "tcp 80 "+first)
+	w.must(KindInstanceUpdate, w.readdress("10.0.0.201"))
+	var got []string
+	for _, f := range w.s.View().Forwards("br0") {
+		got = append(got, fmt.Sprint(f.Targets(), f.Reserved))
+	}
+	if want := "[10.0.0.201 10.0.0.200] map[], [10.0.0.201] map[]"; strings.Join(got, ", ") != want {
+		t.Errorf("the targets are %q, want %s", got, want)
+	}
+}
+
+func TestTargetOfAForwardOnABridgeChangesItsAddressAfterTheForward(t *testing.T) {
+	w := withBridge(t, "ipv4.address=10.0.0.1/24")
+	w.launchOnBridge(1, "id1", "ipv4.address=10.0.0.9")
+	w.forward("id2", "192.0.2.2", "tcp 80 10.0.0.9") // another member's bridge
+	w.forward("id1", "192.0.2.1", "tcp 80 10.0.0.9")
+	w.rejectedWith("is the target of a network forward", KindInstanceUpdate, w.readdress("10.0.0.8"))
+	next := forwardOf("id1", "192.0.2.1", "tcp 80 10.0.0.8")
+	w.must(KindForwardUpdate, ForwardUpdate{Forward: next, Expect: w.s.View().Forwards("br0")[0].Hash()})
+	w.must(KindInstanceUpdate, w.readdress("10.0.0.8"))
 }

@@ -1,6 +1,9 @@
 package hosts
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 const (
 	addPort = "incus network forward port add br0 "
@@ -52,4 +55,22 @@ func TestForwardToANameOnABridgeAndAnOverlay(t *testing.T) {
 	one.sh("! "+addPort+"192.0.2.50 tcp 83 cart", "add --project")
 	one.sh(addPort+"192.0.2.50 tcp 83 cart --project shop; incus network forward show br0 192.0.2.50", "target_address: 10.9.0.6\n")
 	one.incus("delete", "cart", "--project", "shop")
+}
+
+func TestForwardReachesARecreatedTargetAtOnce(t *testing.T) {
+	one, two := twoMembers(t)
+	client := one.outside()
+	const launch = "incus launch tiny web -n br0 --target server2 -d eth0,ipv4.address=10.9.0.9"
+	one.sh("incus network set br0 bridge.mode=overlay; "+launch+"; "+addPort+"192.0.2.101 tcp 80 web --create", "")
+	two.serveWeb("web")
+	client.await(fetch("192.0.2.101"), "^web ")
+	two.await(fetch("10.9.0.9"), "^web ")
+
+	mac := strings.TrimSpace(one.incus("config", "get", "web", "volatile.eth0.hwaddr"))
+	one.sh("incus delete --force web; "+launch, "")
+	for _, h := range []*host{one, two} {
+		h.await("ip -4 neighbor show | grep "+mac+" || true", "^$")
+	}
+	two.serveWeb("web")
+	client.await(fetch("192.0.2.101"), "^web ")
 }

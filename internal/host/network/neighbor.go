@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -75,4 +76,18 @@ func resolveAll(ctx context.Context, index int, addresses []netip.Addr) map[neti
 		collect(netlink.NUD_REACHABLE)
 	}
 	return answers
+}
+
+// forgetNeighbor removes what the host has learned about a MAC address on an interface, which may be nil. If another container gets
+// one of its IP addresses, the kernel would otherwise send to the former one for more than half a minute.
+func forgetNeighbor(link netlink.Link, mac string) {
+	if link == nil || mac == "" {
+		return
+	}
+	all, _ := netlink.NeighList(link.Attrs().Index, netlink.FAMILY_ALL) // an entry that is missed expires
+	for _, n := range all {
+		if n.IP != nil && n.State&netlink.NUD_PERMANENT == 0 && strings.EqualFold(n.HardwareAddr.String(), mac) {
+			_ = netlink.NeighDel(&n) // it may have expired
+		}
+	}
 }

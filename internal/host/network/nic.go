@@ -275,5 +275,10 @@ func (m *Manager) removeNIC(ctx context.Context, record nicRecord) error {
 			return fmt.Errorf("remove the interface %s: %w", name, err)
 		}
 	}
+	if record.NIC.Kind == "bridged" {
+		if bridge, err := find(record.NIC.Parent); err == nil {
+			forgetNeighbor(bridge, record.NIC.HWAddr)
+		}
+	}
 	return nil
 }

@@ -231,6 +231,9 @@ func (o *overlay) updateForwarding(changes []endpointChange) (problems error) {
 		for _, to := range o.routesOf(c.old) {
 			problems = errors.Join(problems, o.changeRoute(netlink.RouteDel, to))
 		}
+		if c.old.HWAddr != c.next.HWAddr || !slices.Equal(c.old.addresses(), c.next.addresses()) {
+			forgetNeighbor(o.host, c.old.HWAddr)
+		}
 	}
 	for _, c := range changes {
 		if entry, ok := o.forwardingOf(c.next); ok {
