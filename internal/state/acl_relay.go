@@ -15,16 +15,30 @@ import (
 // A proxy device without NAT is a relay, which connects from inside its container and passes no NIC. So it cannot publish a port
 // for which the container's ACLs distinguish between clients. An address set counts whatever it contains.
 
-// A RelayBypass is a proxy device that hides its clients from an ingress rule with a source.
+// A RelayBypass is a published port that hides clients from an ingress rule with a source: a relay, or a port of one member; see
+// memberBypasses.
 type RelayBypass struct {
+	// Device is the proxy device or, for a forward, the NIC.
 	Device, ACL string
+	kind        bypassKind
 	// listen and rule tell an existing bypass from a new one. The rule has neither state nor description.
 	listen string
 	rule   api.NetworkACLRule
 }
 
+type bypassKind int
+
+const (
+	byRelay bypassKind = iota
+	byNATProxy
+	byForward
+)
+
 // Describe returns the cause and the remedy of a bypass.
 func (b RelayBypass) Describe(i *Instance) (cause, next string) {
+	if b.kind != byRelay {
+		return b.describeAtMember(i)
+	}
 	cause = fmt.Sprintf("Proxy device %q of instance %q in project %q has no NAT, ", b.Device, i.Name, i.Project) +
 		fmt.Sprintf("and bypasses the rule of network ACL %q for the source %.80q", b.ACL, b.rule.Source)
 	next = "give the device nat=true and connect=PROTOCOL:0.0.0.0:PORT, replace it with a network forward, or let it listen on 127.0.0.1"
@@ -47,13 +61,13 @@ func relayBypasses(txn *memdb.Txn, i *Instance) (all []RelayBypass) {
 		}
 		for _, nic := range names {
 			policy, _ := view.ACLPolicyOf(i.Project, devices[nic]) // a NIC with an error is not plugged
-			for _, b := range policy.rulesOnClients(service) {
+			for _, b := range policy.rulesOnClients(service, throughRelay) {
 				b.Device, b.listen = name, devices[name]["listen"]
 				all = append(all, b)
 			}
 		}
 	}
-	return all
+	return append(all, view.memberBypasses(i, devices)...)
 }
 
 // relayedService returns the protocol and the ports in the container that a relay opens to other hosts. Those of the listener stand
@@ -72,8 +86,26 @@ func relayedService(device map[string]string) (service proxyaddr.Address, ok boo
 	return listen, true
 }
 
-// rulesOnClients returns the ingress rules by which the policy admits some clients to a service, and not others.
-func (p ACLPolicy) rulesOnClients(service proxyaddr.Address) []RelayBypass {
+// A sourceMatch says how the source of a rule treats the clients whose addresses are hidden.
+type sourceMatch int
+
+const (
+	matchesNone sourceMatch = iota
+	// matchesHidden is for a source that would match some of them by their own addresses.
+	matchesHidden
+	// matchesAnyway is for a source that matches all of them as they arrive.
+	matchesAnyway
+)
+
+func throughRelay(_ *ACL, source aclrule.Subjects) sourceMatch {
+	if source.IsAny() {
+		return matchesAnyway
+	}
+	return matchesHidden
+}
+
+// rulesOnClients returns the ingress rules by which the policy admits some of the hidden clients to a service, and not others.
+func (p ACLPolicy) rulesOnClients(service proxyaddr.Address, match func(*ACL, aclrule.Subjects) sourceMatch) []RelayBypass {
 	var denying, allowing []RelayBypass
 	allowsAll := p.Ingress.Action == aclrule.Allow
 	var open api.Ports // to all clients
@@ -86,10 +118,11 @@ func (p ACLPolicy) rulesOnClients(service proxyaddr.Address) []RelayBypass {
 			}
 			b := RelayBypass{ACL: a.Name, rule: a.Ingress[n]}
 			b.rule.State, b.rule.Description = "", ""
-			switch hasSource := !rule.Source.IsAny(); {
-			case hasSource && rule.Action == aclrule.Allow:
+			switch m := match(a, rule.Source); {
+			case m == matchesNone:
+			case m == matchesHidden && rule.Action == aclrule.Allow:
 				allowing = append(allowing, b)
-			case hasSource:
+			case m == matchesHidden:
 				denying = append(denying, b)
 			case rule.Action == aclrule.Allow && rule.Destination.IsAny() && len(rule.SourcePorts) == 0:
 				allowsAll = allowsAll || hasAllPorts
@@ -112,7 +145,8 @@ func (tx *transaction) checkRelays() error {
 		return nil
 	}
 	instances := tx.changedInstances()
-	if tx.cmd.Kind == aclKindName+".update" || slices.ContainsFunc(tx.changed, tx.hasNewACLKeys) {
+	kinds := []string{aclKindName + ".update", addressSetTable.name + ".update", KindForwardCreate, KindForwardUpdate}
+	if slices.Contains(kinds, tx.cmd.Kind) || slices.ContainsFunc(tx.changed, tx.hasNewACLKeys) || tx.changesNAT() {
 		instances = instanceTable.list(tx.Txn, primary)
 	}
 	for _, i := range instances {
@@ -127,16 +161,18 @@ func (tx *transaction) checkRelays() error {
 func (tx *transaction) permitRelays(i *Instance) error {
 	has := relayBypasses(tx.Txn, i)
 	var had []RelayBypass
+	// An instance gets its forwards back when it returns to their member, or is restored with its addresses.
+	returns := len(tx.importedAddresses) > 0
 	if former, ok := instanceTable.get(tx.before, primary, i.ID); ok && len(has) > 0 {
-		had = relayBypasses(tx.before, former)
+		had, returns = relayBypasses(tx.before, former), former.MemberID != i.MemberID
 	}
 	for _, b := range has {
-		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) {
+		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) || returns && b.kind == byForward {
 			continue
 		}
 		cause, next := b.Describe(i)
 		if !tx.mayDisclose(i.Project) {
-			cause = "A proxy device of another project has no NAT, and bypasses a rule on the client's address"
+			cause = "A published port of another project would bypass a rule on the client's address"
 		}
 		switch tx.cmd.Kind {
 		case KindInstanceRestore:

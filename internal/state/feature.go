@@ -127,7 +127,7 @@ const (
 	FeatureKeptReplicas      Feature = 6 // a replica that differs from its owner's data, or may be newer, becomes a diverged copy
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
 	FeatureLeasedTargets     Feature = 6 // the target of a forward is reserved for its project also if it is a DHCP lease
-	FeatureRelayCheck        Feature = 6 // a proxy device without NAT cannot bypass a rule on the client's address
+	FeatureRelayCheck        Feature = 6 // no proxy device, and no forward of one member, can bypass a rule on the client's address
 	FeatureRevocations       Feature = 6 // revocations are counted, so that they are backed up at once
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 	FeatureSetuidOption      Feature = 6 // security.setuid on disks

@@ -16,7 +16,7 @@ func TestRuleOnTheClientHoldsWhereverTheContainersRun(t *testing.T) {
 		h.sh(fmt.Sprintf("ip address add 2001:db8::10%d/64 dev eth0 nodad", n+1), "")
 	}
 	one.sh(`incus network set br0 bridge.mode=overlay; incus network create br1 ipv4.address=10.8.0.1/24 ipv4.nat=true ipv6.address=none
-		incus network address-set create clients 192.0.2.1 2001:db8::1 10.8.0.0/24 192.0.2.50
+		incus network address-set create clients 192.0.2.1 2001:db8::1 192.0.2.50
 		incus network acl create deny; incus network acl create permit
 		incus network acl rule add deny ingress action=allow
 		incus network acl rule add deny ingress action=reject 'source=$clients' state=logged
@@ -35,7 +35,6 @@ func TestRuleOnTheClientHoldsWhereverTheContainersRun(t *testing.T) {
 			client.await(reach(address), listed)
 		}
 		two.await(reach("192.0.2.50:81"), listed)
-		two.await(plain+reach(other.address), listed)
 		two.await(web.enter+reach("192.0.2.50:81"), unlisted)
 	}
 	require("^other ", "^other ")
@@ -44,6 +43,15 @@ func TestRuleOnTheClientHoldsWhereverTheContainersRun(t *testing.T) {
 	one.sh("incus network acl show-log deny", `"src":"192.0.2.1".*"action":"reject","direction":"ingress","instance":"other"`)
 	one.sh("incus config device set other eth0 security.acls=permit", "")
 	require("^other ", "refused")
+
+	t.Log("a rule on containers behind NAT holds, and is refused while a member's own address leads to its port")
+	const addSubnet = "incus network address-set add clients 10.8.0.0/24"
+	one.sh("! "+addSubnet, "forward 192.0.2.102 .* own address")
+	two.sh("incus network forward delete br0 192.0.2.102; "+addSubnet+"; incus config device set other eth0 security.acls=deny", "")
+	two.await(plain+reach(other.address), "refused")
+	one.sh("incus config device set other eth0 security.acls=permit", "")
+	two.await(plain+reach(other.address), "^other ")
+	one.sh("incus network address-set remove clients 10.8.0.0/24", "")
 
 	t.Log("the doctor names a rule that allows the members in place of the clients")
 	const memberRules = "incus cluster doctor 2>&1 | grep acl_names_members || true"

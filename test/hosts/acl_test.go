@@ -309,16 +309,17 @@ func TestACLsHoldInACluster(t *testing.T) {
 func (l *aclLab) requirePublishedPortsAreFiltered() {
 	l.owner.sh(`incus network forward create br0 192.0.2.50 target_address=10.9.0.10
 		incus network forward port add br0 192.0.2.50 tcp 180 10.9.0.1 81; incus network forward port add br0 192.0.2.50 tcp 181 10.9.0.12 81
-		incus network forward create br0 192.0.2.103; incus network forward port add br0 192.0.2.103 tcp 180-184 10.9.0.10 80-84
-		incus network forward port add br0 192.0.2.103 udp 180-184 10.9.0.10 80-84
+		incus network forward create br0 192.0.2.103; incus network forward port add br0 192.0.2.103 tcp 180-182,184 10.9.0.10 80-82,84
+		incus network forward port add br0 192.0.2.103 udp 180-182,184 10.9.0.10 80-82,84
 		incus config device add near web proxy nat=true listen=tcp:192.0.2.101:280-281 connect=tcp:10.9.0.11:80-81`, "")
+	l.owner.sh("! incus network forward port add br0 192.0.2.103 tcp 183 10.9.0.10 83", "own address.*@internal")
 	probes := []probe{
 		{l.db, "tcp", "192.0.2.50", 180, refused}, {l.db, "tcp", "192.0.2.50", 181, refused}, {l.outside, "tcp", "192.0.2.50", 181, passes},
 		{l.db, "tcp", "192.0.2.101", 280, passes}, {l.db, "tcp", "192.0.2.101", 281, refused},
 	}
 	for _, from := range []*site{l.outside, l.plain, l.machines[1]} {
 		probes = append(probes, between(from, []string{"192.0.2.50"}, map[int]string{80: passes, 81: refused, 82: dropped, 83: refused})...)
-		probes = append(probes, between(from, []string{"192.0.2.103"}, map[int]string{180: passes, 181: refused, 183: refused, 184: passes})...)
+		probes = append(probes, between(from, []string{"192.0.2.103"}, map[int]string{180: passes, 181: refused, 184: passes})...)
 	}
 	probes = append(probes, between(l.near, []string{"192.0.2.50"}, map[int]string{80: passes, 81: refused})...)
 	l.probes.require("through published ports", probes)

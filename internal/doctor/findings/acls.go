@@ -6,7 +6,7 @@ import (
 	"incusd/api"
 )
 
-// An ACLBypass describes a proxy device that would be refused if it were new, and its remedy.
+// An ACLBypass describes a published port that would be refused if it were new, and its remedy.
 type ACLBypass struct{ Cause, Next string }
 
 // aclBypasses reports warnings, because an error would stop the rollout that has introduced the check.

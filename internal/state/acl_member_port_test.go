@@ -1,0 +1,96 @@
+package state
+
+import (
+	"strings"
+	"testing"
+)
+
+const memberPortText = "one member's own address"
+
+func natProxyOf(settings ...string) map[string]string {
+	return relayOf(append([]string{"nat=true", "connect=tcp:0.0.0.0:80"}, settings...)...)
+}
+
+func TestMemberPortIsRefusedOnlyBesideARuleOnContainersBehindNAT(t *testing.T) {
+	const reject = "action=reject source=10.0.0.0/24"
+	for _, c := range []struct {
+		rules, network, device string
+		refused                bool
+	}{
+		{reject + ";", "", "", true},
+		{reject, "bridge.mode=", "", true},
+		{"action=drop source=10.0.0.7", "", "connect=tcp:10.0.0.9:80", true},
+		{"source=@internal", "", "", true},
+		{"source=web", "", "", true},
+		{"source=@internal", "bridge.mode=", "", false},
+		{"source=@internal;protocol=tcp port=80", "", "", false},
+		{"source=@internal;source=@external", "", "", false},
+		{"source=0.0.0.0/0", "", "", false},
+		{"action=reject source=198.51.100.0/24", "", "", false},
+		{reject + " protocol=tcp port=22", "", "", false},
+		{reject, "ipv4.nat=false", "", false},
+		{reject, "", "listen=tcp:127.0.0.1:80", false},
+		{reject, "", "connect=tcp:10.1.0.9:80", false},
+		{reject, "", "listen=tcp:[::]:80 connect=tcp:[::]:80", false},
+	} {
+		t.Run(c.rules+" "+c.network+" "+c.device, func(t *testing.T) {
+			w := withOverlay(t, strings.Fields("ipv4.nat=true "+c.network)...)
+			w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf()})
+			w.must(ACLs.Command("update"), w.ingressUpdate(strings.Split(c.rules, ";")...))
+			create := onBridge(1, "id1", ACLsKey+"=web", "ipv4.address=10.0.0.9")
+			create.Instance.Devices["http"] = natProxyOf(strings.Fields(c.device)...)
+			if c.refused {
+				w.rejectedWith(memberPortText, KindInstanceCreate, create)
+			} else {
+				w.must(KindInstanceCreate, create)
+			}
+		})
+	}
+}
+
+func TestMemberPortIsRefusedInEveryOrder(t *testing.T) {
+	const rule = "action=reject source=@internal protocol=tcp port=80"
+	w := withOverlay(t, "ipv4.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf(rule)})
+	w.launchOnBridge(1, "id1", "ipv4.address=10.0.0.9")
+	w.launchOnBridge(2, "id1", ACLsKey+"=web", "ipv4.address=10.0.0.8")
+	attach := func() InstanceUpdate {
+		return w.editDevices("i1", func(devices map[string]map[string]string) {
+			devices["eth0"] = nicOf(ACLsKey+"=web", "ipv4.address=10.0.0.9")
+		})
+	}
+	w.forward("", "192.0.2.50", "target_address=10.0.0.8")
+	w.forward("id2", "192.0.2.51", "tcp 80 10.0.0.8 81", "tcp 8080 10.0.0.9 80")
+	w.rejectedWith(memberPortText, KindForwardCreate, ForwardCreate{forwardOf("id2", "192.0.2.52", "target_address=10.0.0.8")})
+	w.rejectedWith(memberPortText, KindInstanceUpdate, attach())
+	w.rejectedWith(memberPortText, KindEntityUpdate, w.bridgeUpdate(ACLsKey+"=web"))
+
+	w.must(AddressSets.Command("create"), ObjectCreate[AddressSet]{addressSetOf("clients", 0)})
+	w.must(ACLs.Command("update"), w.ingressUpdate("source=$clients"))
+	w.must(KindInstanceUpdate, attach())
+	w.rejectedWith(memberPortText, ACLs.Command("update"), w.ingressUpdate(rule))
+	old, _ := w.s.View().AddressSet("default", "clients")
+	next := addressSetOf("clients", 0)
+	next.Addresses = []string{"10.0.0.7"}
+	w.rejectedWith(memberPortText, AddressSets.Command("update"), ObjectUpdate[AddressSet]{Row: next, Expect: AddressSets.Hash(old)})
+
+	w.must(KindEntityUpdate, w.bridgeUpdate("ipv4.nat=false"))
+	w.reportBridge(EntityCreated)
+	w.must(ACLs.Command("update"), w.ingressUpdate(rule))
+	w.rejectedWith(memberPortText, KindEntityUpdate, w.bridgeUpdate("ipv4.nat=true"))
+}
+
+func TestMemberPortOfASingleServerStaysAfterAJoin(t *testing.T) {
+	w := newCluster(t)
+	w.createBridge("ipv4.address=10.0.0.1/24", "ipv4.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf("source=10.0.0.7")})
+	create := onBridge(1, "id1", ACLsKey+"=web")
+	create.Instance.Devices["http"] = natProxyOf()
+	w.must(KindInstanceCreate, create)
+	w.joinOverlay("2")
+	w.must(KindInstanceSettle, InstanceSettle{ID: "i1", Start: true})
+	w.must(ACLs.Command("update"), w.ingressUpdate("source=10.0.0.7 state=logged", "protocol=tcp port=22"))
+	if got := w.s.View().RelayBypasses(w.instance("i1")); len(got) != 1 {
+		t.Errorf("the bypasses are %+v", got)
+	}
+}
