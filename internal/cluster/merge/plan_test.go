@@ -407,7 +407,7 @@ func TestClosedProjectIsNotImportedIntoAClusterThatWouldOpenIt(t *testing.T) {
 func TestImportHasNoFieldsThatAnOlderClusterCannotDecode(t *testing.T) {
 	for version, hasFields := range map[int]bool{5: false, 6: true} {
 		server := newWorld(t, "own")
-		id := server.instance(state.Instance{Name: "web", Config: config{"limits.kernel.nofile": "500", "security.nesting": "true"}})
+		id := server.instance(state.Instance{Name: "web", Config: config{"raw.apparmor": "deny mount,"}})
 		server.do(state.KindInstancePower, state.InstancePower{ID: id, Running: true, Event: "started"})
 		plan := planFor(server.inventory(), newWorldAt(t, "theirs", version), Request{})
 		if len(plan.Conflicts) > 0 {
