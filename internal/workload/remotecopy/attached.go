@@ -125,8 +125,8 @@ func errOtherVolume(i *state.Instance, disk, problem string) error {
 	source := i.Devices[disk]["source"]
 	volume, _ := state.SplitVolume(source)
 	return api.Errorf(api.Conflict, "The target's volume %q %s", volume, problem).
-		WithHint("stop the instance, and replace that volume with incus storage volume copy --refresh, or copy it under another name and add "+
-			"-d %s,source=VOLUME; to use the target's volume as it is, use this release's client with -d %[1]s,source=%s", disk, source)
+		WithHint("stop the instance, copy its volume there under another name, and add -d %s,source=VOLUME; if the target's volume is only "+
+			"an old copy, overwrite it with incus storage volume copy --refresh; or use it as it is, with -d %[1]s,source=%s", disk, source)
 }
 
 // inheritedDisks returns the disks of a drafted instance that would write to a volume only because it has the name of the source's.

@@ -67,6 +67,11 @@ func (at *Attachments) Add(devices map[string]api.ConfigMap) {
 	}
 }
 
+// RemoveDisks removes the volumes whose first disk has one of some names.
+func (at *Attachments) RemoveDisks(names []string) {
+	at.volumes = slices.DeleteFunc(at.volumes, func(v Volume) bool { return slices.Contains(names, at.disks[v]) })
+}
+
 // Remove removes the volumes that are part of a snapshot.
 func (at *Attachments) Remove(included []api.InstanceSnapshotVolume) {
 	for _, part := range included {

@@ -99,6 +99,7 @@ func TestDigestIsThatOfACopyUntilItsContentChanges(t *testing.T) {
 	for name, change := range map[string]func(top string) error{
 		"content": func(top string) error { return overwrite(filepath.Join(top, "a/b/data"), readSize+1, []byte("other")) },
 		"name":    func(top string) error { return os.Rename(filepath.Join(top, "a/b"), filepath.Join(top, "a/c")) },
+		"top":     func(top string) error { return os.Chmod(top, 0o710) },
 		"mode":    func(top string) error { return os.Chmod(filepath.Join(top, "z"), 0o755) },
 		"link": func(top string) error {
 			return errors.Join(os.Remove(filepath.Join(top, "link")), os.Symlink("a/c", filepath.Join(top, "link")))

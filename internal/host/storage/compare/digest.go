@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Digest returns a checksum of the names, types, owners, modes and content below the top of a tree. It omits what a copy to another
+// Digest returns a checksum of the names, types, owners, modes and content in a tree. It omits what a copy to another
 // host may lose: times, extended attributes, hard links, sockets and device nodes.
 func Digest(ctx context.Context, tree Tree) (digest uint64, err error) {
 	walker, inspector := newWalker(tree), newInspector(tree, func(int) error { return nil })
@@ -39,7 +39,7 @@ func nextToDigest(w *walker) (tasks []task, err error) {
 		if err != nil || e == nil {
 			return tasks, err
 		}
-		if e.Depth > 0 && !e.Placeholder && !e.is(unix.S_IFCHR) && !e.is(unix.S_IFBLK) && !e.is(unix.S_IFSOCK) {
+		if !e.Placeholder && !e.is(unix.S_IFCHR) && !e.is(unix.S_IFBLK) && !e.is(unix.S_IFSOCK) {
 			tasks = append(tasks, task{e, whole(e.Size)})
 		}
 	}

@@ -88,7 +88,9 @@ func moveToRemote(ctx context.Context, a *cli.App, source, destination string, f
 	if err := m.checkSnapshotsArrived(ctx, copied); err != nil {
 		return fmt.Errorf("The instance is on the target, but %s was not deleted: %w", source, err)
 	}
-	instanceops.AttachmentsOf(a, source, &m.source.Instance).WarnNotCopied(destination, f.project, m.post.Devices)
+	attachments := instanceops.AttachmentsOf(a, source, &m.source.Instance)
+	attachments.RemoveDisks(m.comparedDisks())
+	attachments.WarnNotCopied(destination, f.project, m.post.Devices)
 	if err := m.deleteSource(ctx, copied); err != nil {
 		return fmt.Errorf("The instance is complete on the target, but %s was not deleted: %w", source, err)
 	}
@@ -116,23 +118,29 @@ func (m *remoteMove) checkSource(ctx context.Context, stateless bool) error {
 	return nil
 }
 
-// checkVolumes refuses a move after which a disk would write to a volume that has only the name of its present one, if the target
-// cannot compare the two. The disks of profiles and those that the command names are exempt.
-func (m *remoteMove) checkVolumes(ctx context.Context) error {
-	for _, name := range slices.Sorted(maps.Keys(m.source.Devices)) {
+// comparedDisks returns the names of the disks whose volumes the target has to compare with the source's: those that would write to a
+// volume of the same name. The disks of profiles and those that the command names are exempt.
+func (m *remoteMove) comparedDisks() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.source.Devices)), func(name string) bool {
 		disk, requested := m.source.Devices[name], m.post.Devices[name]
 		readOnly, _ := api.ParseBool(requested["readonly"])
-		if !isVolumeDisk(disk) || !isVolumeDisk(requested) || readOnly || slices.Contains(m.post.Source.SharedDisks, name) {
-			continue
-		}
-		server, _, err := m.Target.Server(ctx)
-		if err != nil || slices.Contains(server.APIExtensions, "migration_compare_volumes") {
-			return err
-		}
-		return api.Errorf(api.Conflict, "The target runs an earlier release, which cannot compare its volume %q with the instance's", disk["source"]).
-			WithHint("stop the instance, update that volume with incus storage volume copy --refresh, and add -d %s,source=%s", name, disk["source"])
+		return !isVolumeDisk(disk) || !isVolumeDisk(requested) || readOnly || slices.Contains(m.post.Source.SharedDisks, name)
+	})
+}
+
+// checkVolumes refuses a move with comparedDisks if the target cannot compare them.
+func (m *remoteMove) checkVolumes(ctx context.Context) error {
+	disks := m.comparedDisks()
+	if len(disks) == 0 {
+		return nil
 	}
-	return nil
+	server, _, err := m.Target.Server(ctx)
+	if err != nil || slices.Contains(server.APIExtensions, "migration_compare_volumes") {
+		return err
+	}
+	source := m.source.Devices[disks[0]]["source"]
+	return api.Errorf(api.Conflict, "The target runs an earlier release, which cannot compare its volume %q with the instance's", source).
+		WithHint("stop the instance, make sure that the target has a current copy of that volume, and add -d %s,source=%s", disks[0], source)
 }
 
 // warnUnverified warns of a source that cannot verify every part of a running instance's move.
