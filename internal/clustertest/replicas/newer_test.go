@@ -122,8 +122,8 @@ func TestRestoreKeepsNoReplicaOfAnIntactOwner(t *testing.T) {
 	})
 }
 
-// rollBackOwner replicates the text "newer", crashes m2, and returns some of its directories to the state from before that.
-func (c replicaCluster) rollBackOwner(dirs ...string) {
+// rollBackOwner calls change, replicates the text "newer", crashes m2, and returns some of its directories to the state from before that.
+func (c replicaCluster) rollBackOwner(change func(), dirs ...string) {
 	m2, image := c.Servers()[1], c.T.TempDir()
 	copyDisks := func(from, to string) {
 		for _, dir := range dirs {
@@ -132,6 +132,7 @@ func (c replicaCluster) rollBackOwner(dirs ...string) {
 		}
 	}
 	copyDisks(m2.Dir(), image)
+	change()
 	c.write("newer")
 	c.mustSync()
 	c.crash(m2)
@@ -143,7 +144,7 @@ func TestHolderKeepsItsReplicaIfOnlyTheOwnersPoolWasRolledBack(t *testing.T) {
 		t.Run("move to "+cmp.Or(target, "nowhere"), func(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				c := newReplicaCluster(t)
-				c.rollBackOwner("storage-pools")
+				c.rollBackOwner(func() {}, "storage-pools")
 				c.Servers()[1].MustStart()
 				if target != "" {
 					c.EventuallyWithin(time.Minute, "the move succeeds", func() error { return <-c.beginMove(target, api.InstancePost{}) })
@@ -156,6 +157,43 @@ func TestHolderKeepsItsReplicaIfOnlyTheOwnersPoolWasRolledBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestHolderKeepsTheSnapshotsThatARolledBackPoolHasLost(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newReplicaCluster(t)
+		c.rollBackOwner(func() {
+			c.write("in the snapshot")
+			fixture.Must(t, c.Owner().Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{Name: "lost"}))
+		}, "storage-pools")
+		c.Servers()[1].MustStart()
+		c.awaitSync()
+		c.recoverKept("m3")
+		fixture.Must(t, c.Leader().Run(c.Context(), "PUT", "/1.0/instances/kept", map[string]string{"restore": "lost"}))
+		if text, err := os.ReadFile(c.files("kept")[0]); err != nil || string(text) != "in the snapshot" {
+			t.Errorf("the snapshot has %q, %v", text, err)
+		}
+	})
+}
+
+func TestChangeOfTheHolderAfterAMoveIsNoRollback(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newReplicaCluster(t)
+		m1 := c.Servers()[0]
+		for _, text := range []string{"second", "third", "fourth"} { // the round numbers exceed those of a new chain
+			c.write(text)
+			c.mustSync()
+		}
+		fixture.Must(t, <-c.beginMove("m3", api.InstancePost{}))
+		c.requireRoles("m3", "m2")
+		m1.Stop()
+		m1.MustStart()
+		c.EventuallyWithin(time.Minute, "the move succeeds", func() error { return <-c.beginMove("m1", api.InstancePost{}) })
+		c.requireRoles("m1", "m3")
+		if all := c.diverged(); len(all) > 0 {
+			t.Errorf("the diverged copies are %+v", all)
+		}
+	})
 }
 
 func TestHolderKeepsItsReplicaIfTheOwnersDisksWereRolledBack(t *testing.T) {
@@ -176,7 +214,7 @@ func TestHolderKeepsItsReplicaIfTheOwnersDisksWereRolledBack(t *testing.T) {
 			fixture.Virtual(t, func(t *testing.T) {
 				c := newReplicaCluster(t)
 				m1, m2, m3 := c.Servers()[0], c.Servers()[1], c.Servers()[2]
-				c.rollBackOwner("storage-pools", "transfers")
+				c.rollBackOwner(func() {}, "storage-pools", "transfers")
 				comeBack(c, m1, m2, m3)
 				c.awaitSync()
 				c.recoverKept("m3")

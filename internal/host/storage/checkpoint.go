@@ -141,7 +141,7 @@ func (m *Manager) DeleteCheckpoints(ctx context.Context, p Pool, chain string, k
 // an earlier attempt may have ended before its syncs. A failed sync of the pool is then only logged, so checkpoints can return
 // to a failing pool and occupy space.
 func (m *Manager) deleteChain(ctx context.Context, d driver, p Pool, chain string) error {
-	if err := removeRoundMark(m.localRoundMarkPath(p, chain)); err != nil {
+	if err := removeFile(m.localRoundMarkPath(p, chain)); err != nil {
 		return err
 	}
 	poolChanged, err := m.removeUnsynced(ctx, d, p, chain, func(checkpoint) bool { return true })

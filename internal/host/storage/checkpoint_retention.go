@@ -93,7 +93,7 @@ func (t *chainTable) forget(p Pool, chain string) {
 
 // nameRound names the checkpoint that the round creates.
 func (s *sender) nameRound() {
-	s.next = s.chains.nameCheckpoint(s.Sources, s.latest)
+	s.next = s.chains.nameCheckpoint(s.Sources, max(s.latest, s.After))
 	for _, source := range s.Sources {
 		s.chains.retain(s.Retention, source.Pool, source.Chain, s.next)
 	}

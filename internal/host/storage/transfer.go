@@ -23,6 +23,8 @@ type Outgoing struct {
 	Sources []Source
 	// Checkpoint makes the round end in a checkpoint of each Chain instead of the target volumes. Both ends must agree.
 	Checkpoint bool
+	// After is a number that the round's exceeds, even if neither end has a checkpoint.
+	After uint64
 	// Freeze suspends the writers of the sources until thaw is called. It is called at most once: for the snapshots on btrfs, ZFS
 	// and thin LVM, or else for a last pass after one without it. If it is nil, a volume that is in use may arrive
 	// inconsistent, and a later round corrects that.

@@ -169,7 +169,7 @@ func (r *receiver) prepare(ctx context.Context, target Target) (*incoming, error
 		r.chains.retain(r.Retention, p, t.Chain, t.offer.Checkpoints...)
 	}
 	if err == nil && t.Chain != "" { // what this host has sent as a former owner says nothing about the data that arrive
-		err = removeRoundMark(r.localRoundMarkPath(p, t.Chain))
+		err = removeFile(r.localRoundMarkPath(p, t.Chain))
 	}
 	if err == nil && t.SeedChain != "" {
 		err = r.seedFromChain(ctx, t)

@@ -79,7 +79,8 @@ func requireVolume(ctx context.Context, d VolumeDriver, p Pool, v Volume) error 
 	case v.Kind != KindCustom:
 		return api.Errorf(api.NotFound, "The files of the instance aren't in the storage pool %q (its ID is %s)", p.Name, v.ID).
 			WithHint("if the instance was rebuilt after the database was backed up, run incus admin recover; otherwise restore the pool's disk. " +
-				"If the disk is lost, promote the instance's replica, or import its export under another name")
+				"If the disk is lost, promote the instance's replica, use a copy from incus replica diverged list, " +
+				"or import its export under another name")
 	}
 	subject := "storage volume"
 	if filepath.IsAbs(location) {

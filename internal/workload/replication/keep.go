@@ -23,7 +23,7 @@ type KeepCall struct {
 	Epoch    uint64 `json:"epoch"`
 	// Cause is that of an api.DivergedCopy.
 	Cause string `json:"cause"`
-	// Snapshots is for a repair, and has the IDs of those that differ.
+	// Snapshots has the IDs of those that differ from the owner's, or that the owner lacks.
 	Snapshots []string `json:"snapshots,omitempty"`
 	// Known is for a restore, and has the IDs of the owner's checkpoints. A replica that consists of those is not kept.
 	Known []string `json:"known,omitempty"`
@@ -65,12 +65,12 @@ func (s *Service) protectNewerReplicas(ctx context.Context, view *state.View, r 
 	if err != nil {
 		return err
 	}
-	return s.askToKeepUnknown(ctx, view, r, chains)
+	return s.askToKeepUnknown(ctx, view, r, chains, nil)
 }
 
-// askToKeepUnknown has the receiver keep its replica unless that consists of checkpoints of the given chains.
-func (s *Service) askToKeepUnknown(ctx context.Context, view *state.View, r *state.Replication, known []localChain) error {
-	call := KeepCall{Instance: r.Instance, Epoch: r.Epoch, Cause: api.DivergedByRestore}
+// askToKeepUnknown has the receiver keep its replica and some snapshots, unless the replica consists of checkpoints of the given chains.
+func (s *Service) askToKeepUnknown(ctx context.Context, view *state.View, r *state.Replication, known []localChain, snapshots []string) error {
+	call := KeepCall{Instance: r.Instance, Epoch: r.Epoch, Cause: api.DivergedByRestore, Snapshots: snapshots}
 	for _, c := range known {
 		call.Known = append(call.Known, c.Known...)
 	}
@@ -182,6 +182,9 @@ func (s *Service) keepReplica(ctx context.Context, call KeepCall) error {
 	if err != nil {
 		return err
 	}
+	if call.Snapshots, err = s.heldSnapshots(ctx, view.View, call.Snapshots, chains); err != nil {
+		return err
+	}
 	if call.Cause == api.DivergedByRepair {
 		return s.keepDiffering(ctx, view.View, r, call, chains)
 	}
@@ -193,6 +196,23 @@ func (s *Service) keepReplica(ctx context.Context, call KeepCall) error {
 		return err
 	}
 	return s.reportReview(ctx, r)
+}
+
+// heldSnapshots returns those of some snapshots whose data this member has in the pools of the chains.
+func (s *Service) heldSnapshots(ctx context.Context, view *state.View, ids []string, chains []localChain) (held []string, err error) {
+	for _, id := range ids {
+		snapshot, ok := view.Snapshot(id)
+		n := slices.IndexFunc(chains, func(c localChain) bool { return ok && c.parent == snapshot.Parent })
+		if n < 0 {
+			continue
+		}
+		if found, err := s.cfg.Storage.HasVolume(ctx, chains[n].pool, storage.SnapshotVolume(id)); err != nil {
+			return nil, err
+		} else if found {
+			held = append(held, id)
+		}
+	}
+	return held, nil
 }
 
 // keepUnknown keeps the latest checkpoints unless the owner knows them all, or they have been kept before.
@@ -221,21 +241,7 @@ func (s *Service) keepDiffering(ctx context.Context, view *state.View, r *state.
 		}
 		return d.CreatedAt.After(r.Verification.At) && !slices.ContainsFunc(call.Snapshots, lacks)
 	}
-	var held []string
-	for _, id := range call.Snapshots {
-		snapshot, ok := view.Snapshot(id)
-		n := slices.IndexFunc(chains, func(c localChain) bool { return ok && c.parent == snapshot.Parent })
-		if n < 0 {
-			continue
-		}
-		if found, err := s.cfg.Storage.HasVolume(ctx, chains[n].pool, storage.SnapshotVolume(id)); err != nil {
-			return err
-		} else if found {
-			held = append(held, id)
-		}
-	}
-	call.Snapshots = held
-	hasData := len(held) > 0 || slices.ContainsFunc(chains, func(c localChain) bool { return c.Latest != "" })
+	hasData := len(call.Snapshots) > 0 || slices.ContainsFunc(chains, func(c localChain) bool { return c.Latest != "" })
 	if !hasData || s.hasKept(view, call, isSameRepair) {
 		return nil
 	}

@@ -2,10 +2,12 @@ package replication
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
@@ -46,7 +48,29 @@ func (s *Service) protectFromRollback(ctx context.Context, view *state.View, r *
 	if err != nil || !slices.ContainsFunc(chains, isBehind) {
 		return err
 	}
-	return s.askToKeepUnknown(ctx, view, r, chains)
+	return s.askToKeepNewer(ctx, view, r, chains, chains)
+}
+
+// askToKeepNewer is askToKeepUnknown after the rollback of some chains' volumes. It includes the snapshots that those have lost.
+func (s *Service) askToKeepNewer(ctx context.Context, view *state.View, r *state.Replication, rolledBack, known []localChain) error {
+	var all []string
+	for _, c := range rolledBack {
+		for _, snapshot := range view.Snapshots(c.parent) {
+			all = append(all, snapshot.ID)
+		}
+	}
+	held, err := s.heldSnapshots(ctx, view, all, rolledBack)
+	if err != nil {
+		return err
+	}
+	isHeld := collect.Set(held)
+	err = s.askToKeepUnknown(ctx, view, r, known, slices.DeleteFunc(all, func(id string) bool { return isHeld[id] }))
+	if errors.Is(err, api.MemberOffline) {
+		holder := view.MemberName(r.Holder)
+		return api.Errorf(api.MemberOffline, "The owner's pool was rolled back, and member %q, which has the newer replica, is not responding", holder).
+			WithHint("start that member, so that it keeps the replica. If it is permanently lost, run incus cluster remove --force %s", holder)
+	}
+	return err
 }
 
 // rolledBackChains returns the chains of the owner's volumes whose pool was rolled back, without their checkpoints. It skips an
@@ -78,7 +102,7 @@ func (s *Service) keepAfterPoolRollback(ctx context.Context, view *state.View, r
 			rolledBack[0].pool.Name).WithHint("finish the upgrade of the cluster; see incus cluster doctor")
 	}
 	// The indexes in the state directory are newer than the volumes, so no checkpoint counts as known.
-	if err := s.askToKeepUnknown(ctx, view, r, nil); err != nil {
+	if err := s.askToKeepNewer(ctx, view, r, rolledBack, nil); err != nil {
 		return err
 	}
 	for _, c := range rolledBack {

@@ -263,6 +263,9 @@ func (s *Service) send(ctx context.Context, id string, o roundOptions) (
 		return r, out, result, err
 	}
 	out.Progress, out.Verify, out.Retention = s.countProgress(r, o.progress), o.verify, o.seeds
+	if r.Last != nil { // a lower number, as in the first seed after a move, would look like a rollback
+		out.After = r.Last.Number
+	}
 	holder, _ := view.Member(r.Receiver())
 	conn, err := s.dial(ctx, holder, RoundPath, call)
 	if err != nil {
