@@ -269,9 +269,9 @@ func writeSurvey(w io.Writer, found []recovery.Survivor) error {
 func removeRaftNodeCommand() *cobra.Command {
 	var quiet bool
 	cmd := &cobra.Command{
-		Use:     "remove-raft-node <address>",
+		Use:     "remove-raft-node <id>",
 		Short:   "Remove a Raft node that is no longer a cluster member",
-		Example: "  incusd cluster remove-raft-node 192.0.2.103:8443",
+		Example: "  incusd cluster remove-raft-node 6c1d2f3e-8a4b-4c5d-9e6f-0a1b2c3d4e5f",
 		Args:    argCount(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !quiet {

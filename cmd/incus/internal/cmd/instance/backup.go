@@ -20,8 +20,7 @@ func exportCommand(a *cli.App) *cobra.Command {
 		Use: "export [<remote>:]<instance> [<file>]", Short: "Export an instance to a backup archive",
 		Long: "Export an instance to a backup archive.\n\n" +
 			"The archive has the configuration, the root disk and the snapshots, but no attached volumes. The default\n" +
-			"file is named after the instance; - means stdout. On a dir or lvm pool, stop the instance first to get\n" +
-			"a consistent archive.",
+			"file is named after the instance; - means stdout.",
 		Example: "  incus export web\n  incus export web - --compression zstd | ssh other incus import -",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteInstances(0),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -18,8 +18,7 @@ func volumeExportCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export [<remote>:]<pool> <volume> [<file>]", Short: "Export a storage volume to a backup archive",
 		Long: "Export a storage volume to a backup archive.\n\n" +
-			"The archive includes the snapshots. The default file is named after the volume; - means stdout. On a\n" +
-			"dir or lvm pool, stop the instances that write to the volume first to get a consistent archive.",
+			"The archive includes the snapshots. The default file is named after the volume; - means stdout.",
 		Example: "  incus storage volume export local data\n  incus storage volume export local data data.tar.zst --compression zstd --volume-only",
 		Args:    cli.ArgsRange(2, 3), ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
