@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/collect"
 	"incusd/internal/config/aclrule"
 	"incusd/internal/config/proxyaddr"
 )
@@ -37,19 +38,50 @@ func (b RelayBypass) describeAtMember(i *Instance) (cause, next string) {
 	return cause, "publish the port with a floating forward on an overlay, or limit the rule to other ports or sources"
 }
 
+// A bypassFinder finds the bypasses of instances in one view, which must not change meanwhile. It computes what the instances have
+// in common once, and only if one needs it.
+type bypassFinder struct {
+	view    *View
+	hosts   func() []*Member
+	subnets func() []natSubnet
+	// targets caches the results of targetsOn by network ID.
+	targets map[string]map[netip.Addr][]forwardedService
+}
+
+// A forwardedService is a service that a forward of one member leads to.
+type forwardedService struct {
+	forward *Forward
+	service proxyaddr.Address
+}
+
+func newBypassFinder(v *View) *bypassFinder {
+	return &bypassFinder{view: v, hosts: lazily(v.containerHosts), subnets: lazily(func() []natSubnet { return natSubnets(v.txn) })}
+}
+
+// lazily returns a function that calls compute at most once.
+func lazily[T any](compute func() T) func() T {
+	var value T
+	return func() T {
+		if compute != nil {
+			value, compute = compute(), nil
+		}
+		return value
+	}
+}
+
 // memberBypasses returns the rules on containers that do not hold at the memberPorts of an instance with these expanded devices.
-func (v *View) memberBypasses(i *Instance, devices map[string]map[string]string) (all []RelayBypass) {
+func (f *bypassFinder) memberBypasses(i *Instance, devices map[string]map[string]string) (all []RelayBypass) {
 	for _, nic := range slices.Sorted(maps.Keys(devices)) {
-		bridge := bridgeOf(v.txn, i.Project, devices[nic])
+		bridge := bridgeOf(f.view.txn, i.Project, devices[nic])
 		if bridge == nil {
 			continue
 		}
-		policy, _ := v.ACLPolicyOf(i.Project, devices[nic]) // a NIC with an error is not plugged
-		if len(policy.ACLs) == 0 || len(v.containerHosts()) < 2 {
+		policy, _ := f.view.ACLPolicyOf(i.Project, devices[nic]) // a NIC with an error is not plugged
+		if !slices.ContainsFunc(policy.ACLs, (*ACL).hasIngressSource) || len(f.hosts()) < 2 {
 			continue
 		}
-		for _, port := range v.memberPorts(i, devices, nic, bridge) {
-			for _, b := range policy.rulesOnClients(port.service, v.behindNAT(bridge, port.service.IP)) {
+		for _, port := range f.memberPorts(i, devices, nic, bridge) {
+			for _, b := range policy.rulesOnClients(port.service, f.behindNAT(bridge, port.service.IP)) {
 				b.kind, b.Device, b.listen = port.kind, port.device, port.listen
 				all = append(all, b)
 			}
@@ -64,13 +96,11 @@ func (v *View) containerHosts() []*Member {
 
 // memberPorts returns those of a NIC. The state does not know which NIC has a DHCP lease of an ordinary bridge, so a forward to one
 // counts for none.
-func (v *View) memberPorts(i *Instance, devices map[string]map[string]string, nic string, bridge *Entity) (all []memberPort) {
+func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]string, nic string, bridge *Entity) (all []memberPort) {
 	var own []netip.Addr
-	for _, like := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
-		for _, n := range v.BridgedNICs(i, bridge, like) {
-			if n.Device == nic && n.Address.IsValid() {
-				own = append(own, n.Address)
-			}
+	for _, family := range families {
+		if a := f.view.bridgedNIC(i, nic, devices[nic], bridge, family).Address; a.IsValid() {
+			own = append(own, a)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -82,17 +112,32 @@ func (v *View) memberPorts(i *Instance, devices map[string]map[string]string, ni
 			all = append(all, memberPort{byNATProxy, name, device["listen"], connect})
 		}
 	}
-	for _, f := range v.Forwards(bridge.ID) {
-		if f.MemberID == "" || !bridge.IsOverlay() && f.MemberID != i.MemberID {
-			continue
-		}
-		for _, service := range f.services() {
-			if slices.Contains(own, service.IP) {
-				all = append(all, memberPort{byForward, nic, f.Listen, service})
+	for _, address := range own {
+		for _, t := range f.targetsOn(bridge)[address] {
+			if bridge.IsOverlay() || t.forward.MemberID == i.MemberID {
+				all = append(all, memberPort{byForward, nic, t.forward.Listen, t.service})
 			}
 		}
 	}
 	return all
+}
+
+// targetsOn returns the services on a bridge that forwards of one member lead to, by address.
+func (f *bypassFinder) targetsOn(bridge *Entity) map[netip.Addr][]forwardedService {
+	if known, ok := f.targets[bridge.ID]; ok {
+		return known
+	}
+	targets := map[netip.Addr][]forwardedService{}
+	for _, forward := range f.view.Forwards(bridge.ID) {
+		if forward.MemberID == "" {
+			continue
+		}
+		for _, service := range forward.services() {
+			targets[service.IP] = append(targets[service.IP], forwardedService{forward, service})
+		}
+	}
+	collect.Put(&f.targets, bridge.ID, targets)
+	return targets
 }
 
 // services returns the addresses, protocols and ports that a validated forward leads to.
@@ -130,31 +175,35 @@ func natSubnets(txn *memdb.Txn) (all []natSubnet) {
 	return all
 }
 
+// changesNAT reports whether the command has changed the NAT of an existing network.
 func (tx *transaction) changesNAT() bool {
-	return len(tx.changed) > 0 && !slices.Equal(natSubnets(tx.before), natSubnets(tx.Txn))
+	return len(tx.changed) > 0 && !tx.createsEntity() && !slices.Equal(natSubnets(tx.before), natSubnets(tx.Txn))
 }
 
 // behindNAT returns how the sources in the rules of a NIC on a bridge treat the containers of other members, in the IP version of like.
-func (v *View) behindNAT(bridge *Entity, like netip.Addr) func(*ACL, aclrule.Subjects) sourceMatch {
-	subnets := slices.DeleteFunc(natSubnets(v.txn), func(n natSubnet) bool { return n.subnet.Addr().Is4() != like.Is4() })
-	members := v.memberRanges(like)
+func (f *bypassFinder) behindNAT(bridge *Entity, like netip.Addr) func(*ACL, aclrule.Subjects) sourceMatch {
+	members := f.memberRanges(like)
 	return func(acl *ACL, source aclrule.Subjects) sourceMatch {
 		ranges := slices.Clone(source.Ranges)
 		for _, name := range source.Sets {
-			if set, ok := v.AddressSet(acl.Project, name); ok {
+			if set, ok := f.view.AddressSet(acl.Project, name); ok {
 				ranges = append(ranges, set.Ranges()...)
 			}
 		}
 		// On an ordinary bridge, @internal and the names of ACLs cover only the NICs of the same member.
 		isNamed := func(n natSubnet) bool {
-			whole := []aclrule.Range{aclrule.RangeOf(n.subnet)}
+			if n.subnet.Addr().Is4() != like.Is4() {
+				return false
+			}
+			whole := aclrule.RangeOf(n.subnet)
+			overlaps := func(r aclrule.Range) bool { return !r.Last.Less(whole.First) && !whole.Last.Less(r.First) }
 			return n.isOverlay && (len(source.ACLs) > 0 || source.Internal && n.networkID == bridge.ID) ||
-				!slices.Equal(aclrule.Subtract(whole, ranges), whole)
+				slices.ContainsFunc(ranges, overlaps)
 		}
 		switch {
 		case source.IsAny() || source.External || len(aclrule.Subtract(members, ranges)) == 0:
 			return matchesAnyway
-		case slices.ContainsFunc(subnets, isNamed):
+		case slices.ContainsFunc(f.subnets(), isNamed):
 			return matchesHidden
 		}
 		return matchesNone
@@ -163,8 +212,8 @@ func (v *View) behindNAT(bridge *Entity, like netip.Addr) func(*ACL, aclrule.Sub
 
 // memberRanges returns the cluster addresses of the members with containers. If one has none in the IP version of like, it returns
 // all addresses of that version.
-func (v *View) memberRanges(like netip.Addr) (all []aclrule.Range) {
-	for _, m := range v.containerHosts() {
+func (f *bypassFinder) memberRanges(like netip.Addr) (all []aclrule.Range) {
+	for _, m := range f.hosts() {
 		own, err := netip.ParseAddrPort(m.Address)
 		a := own.Addr().Unmap()
 		if err != nil || a.Is4() != like.Is4() {

@@ -94,3 +94,42 @@ func TestMemberPortOfASingleServerStaysAfterAJoin(t *testing.T) {
 		t.Errorf("the bypasses are %+v", got)
 	}
 }
+
+func TestMemberReturnsAfterARestoreBesideAMemberPort(t *testing.T) {
+	w := withOverlay(t, "ipv4.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf()})
+	create := onBridge(1, "id2", ACLsKey+"=web")
+	create.Instance.Devices["http"] = natProxyOf()
+	w.must(KindInstanceCreate, create)
+	w.must(KindInstanceSettle, InstanceSettle{ID: "i1", Start: true})
+	w.must(KindClusterRestore, restoreBody("node1"))
+	w.must(ACLs.Command("update"), w.ingressUpdate("source=@internal"))
+
+	token := w.tokenBody("again", "node2")
+	token.Token.Returns = true
+	w.must(KindTokenIssue, token)
+	w.claim("again", "node2", "fpN")
+	w.admit("idN", "node2", "fpN")
+	pools := map[string]EntityMember{"p1": {Status: EntityCreated, Revision: 1, Mark: "id2"}}
+	w.must(KindMemberActivate, MemberActivate{ID: "idN", FormerID: "id2", Entities: pools})
+	if i := w.instance("i1"); i.MemberID != "idN" || len(w.s.View().RelayBypasses(i)) != 1 {
+		t.Errorf("the instance is on %s, with the bypasses %+v", i.MemberID, w.s.View().RelayBypasses(i))
+	}
+}
+
+func TestMemberPortDoesNotBlockANewNetwork(t *testing.T) {
+	w := withBridge(t, "ipv4.address=10.0.0.1/24", "ipv4.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf("source=web")})
+	create := onBridge(1, "id1", ACLsKey+"=web")
+	create.Instance.Devices["http"] = natProxyOf()
+	w.must(KindInstanceCreate, create)
+
+	for _, m := range w.s.View().Members() {
+		w.must(KindEntityDefine, EntityDefine{ID: "br1", Kind: EntityNetwork, Project: "default", Name: "br1", Type: "bridge", MemberID: m.ID})
+	}
+	config := withSettings(nil, []string{"bridge.mode=overlay", "ipv4.address=10.1.0.1/24", "ipv4.nat=true", ACLsKey + "=web"})
+	w.must(KindEntityCreate, EntityCreate{ID: "br1", Kind: EntityNetwork, Project: "default", Name: "br1", Type: "bridge", Config: config})
+	if got := w.s.View().RelayBypasses(w.instance("i1")); len(got) != 1 {
+		t.Errorf("the bypasses are %+v", got)
+	}
+}

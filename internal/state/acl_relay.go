@@ -4,8 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-
-	"github.com/hashicorp/go-memdb"
+	"strings"
 
 	"incusd/api"
 	"incusd/internal/config/aclrule"
@@ -46,13 +45,13 @@ func (b RelayBypass) Describe(i *Instance) (cause, next string) {
 }
 
 // RelayBypasses returns the bypasses of an instance, by device.
-func (v *View) RelayBypasses(i *Instance) []RelayBypass { return relayBypasses(v.txn, i) }
+func (v *View) RelayBypasses(i *Instance) []RelayBypass { return newBypassFinder(v).bypasses(i) }
 
-func relayBypasses(txn *memdb.Txn, i *Instance) (all []RelayBypass) {
+func (f *bypassFinder) bypasses(i *Instance) (all []RelayBypass) {
 	if i.Phase == InstanceDeleting {
 		return nil
 	}
-	view, devices := &View{txn: txn}, expanded(txn, i).Devices
+	devices := expanded(f.view.txn, i).Devices
 	names := slices.Sorted(maps.Keys(devices))
 	for _, name := range names {
 		service, ok := relayedService(devices[name])
@@ -60,14 +59,14 @@ func relayBypasses(txn *memdb.Txn, i *Instance) (all []RelayBypass) {
 			continue
 		}
 		for _, nic := range names {
-			policy, _ := view.ACLPolicyOf(i.Project, devices[nic]) // a NIC with an error is not plugged
+			policy, _ := f.view.ACLPolicyOf(i.Project, devices[nic]) // a NIC with an error is not plugged
 			for _, b := range policy.rulesOnClients(service, throughRelay) {
 				b.Device, b.listen = name, devices[name]["listen"]
 				all = append(all, b)
 			}
 		}
 	}
-	return append(all, view.memberBypasses(i, devices)...)
+	return append(all, f.memberBypasses(i, devices)...)
 }
 
 // relayedService returns the protocol and the ports in the container that a relay opens to other hosts. Those of the listener stand
@@ -104,6 +103,11 @@ func throughRelay(_ *ACL, source aclrule.Subjects) sourceMatch {
 	return matchesHidden
 }
 
+// hasIngressSource reports whether an ingress rule has a source. Without one, the ACL treats all clients alike.
+func (a *ACL) hasIngressSource() bool {
+	return slices.ContainsFunc(a.Ingress, func(r api.NetworkACLRule) bool { return r.Source != "" })
+}
+
 // rulesOnClients returns the ingress rules by which the policy admits some of the hidden clients to a service, and not others.
 func (p ACLPolicy) rulesOnClients(service proxyaddr.Address, match func(*ACL, aclrule.Subjects) sourceMatch) []RelayBypass {
 	var denying, allowing []RelayBypass
@@ -138,36 +142,53 @@ func (p ACLPolicy) rulesOnClients(service proxyaddr.Address, match func(*ACL, ac
 	return denying
 }
 
-// checkRelays rejects a command that adds a bypass, whichever of its parts comes last. A joining server keeps those that it has.
+// checkRelays rejects a command that adds a bypass, whichever of its parts comes last.
 func (tx *transaction) checkRelays() error {
 	_, hasACLs := aclTable.edge(tx.Txn, primary, false)
-	if !hasACLs || !tx.has(FeatureRelayCheck) || tx.restoresRows() || tx.cmd.Kind == KindJoinImport {
+	if !hasACLs || !tx.has(FeatureRelayCheck) || tx.restoresRows() || tx.maintainsCluster() {
 		return nil
 	}
 	instances := tx.changedInstances()
 	kinds := []string{aclKindName + ".update", addressSetTable.name + ".update", KindForwardCreate, KindForwardUpdate}
 	if slices.Contains(kinds, tx.cmd.Kind) || slices.ContainsFunc(tx.changed, tx.hasNewACLKeys) || tx.changesNAT() {
+		if !slices.ContainsFunc(aclTable.list(tx.Txn, primary), (*ACL).hasIngressSource) {
+			return nil
+		}
 		instances = instanceTable.list(tx.Txn, primary)
 	}
+	before, after := newBypassFinder(&View{txn: tx.before}), newBypassFinder(tx.view())
 	for _, i := range instances {
-		if err := tx.permitRelays(i); err != nil {
+		if err := tx.permitRelays(i, before, after); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// maintainsCluster reports whether the command changes the membership or the role of a replica. Such a command may reveal a bypass,
+// as when a second host returns. It configures none, and the cluster depends on it, so it is never rejected for one.
+func (tx *readTx) maintainsCluster() bool {
+	subject, _, _ := strings.Cut(tx.cmd.Kind, ".")
+	return slices.Contains([]string{"cluster", "join", "member", "replica"}, subject)
+}
+
 // permitRelays rejects a bypass that an instance did not have before the command.
-func (tx *transaction) permitRelays(i *Instance) error {
-	has := relayBypasses(tx.Txn, i)
+func (tx *transaction) permitRelays(i *Instance, before, after *bypassFinder) error {
+	has := after.bypasses(i)
+	if len(has) == 0 {
+		return nil
+	}
 	var had []RelayBypass
 	// An instance gets its forwards back when it returns to their member, or is restored with its addresses.
 	returns := len(tx.importedAddresses) > 0
-	if former, ok := instanceTable.get(tx.before, primary, i.ID); ok && len(has) > 0 {
-		had, returns = relayBypasses(tx.before, former), former.MemberID != i.MemberID
+	if former, ok := instanceTable.get(tx.before, primary, i.ID); ok {
+		had, returns = before.bypasses(former), former.MemberID != i.MemberID
 	}
 	for _, b := range has {
 		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) || returns && b.kind == byForward {
+			continue
+		}
+		if b.kind != byRelay && tx.createsEntity() { // an unrelated instance must not block a new network
 			continue
 		}
 		cause, next := b.Describe(i)
@@ -183,6 +204,10 @@ func (tx *transaction) permitRelays(i *Instance) error {
 		return api.Errorf(api.ConfigInvalid, "%s", cause).WithHint("%s", next)
 	}
 	return nil
+}
+
+func (tx *readTx) createsEntity() bool {
+	return tx.cmd.Kind == KindEntityDefine || tx.cmd.Kind == KindEntityCreate
 }
 
 // hasNewACLKeys reports whether the command has changed the ACLs or the defaults of the network with an ID.

@@ -26,17 +26,22 @@ func (v *View) BridgedNICs(i *Instance, network *Entity, like netip.Addr) []Brid
 		if bridge := bridgeOf(v.txn, i.Project, devices[name]); bridge == nil || bridge.ID != network.ID {
 			continue
 		}
-		nic := BridgedNIC{Device: name, HWAddr: canonicalMAC(i.HWAddr(name, devices[name]))}
-		text := WithoutPrefixLength(devices[name][string(f)+".address"])
-		if e, ok := v.EndpointOf(i.ID, name); ok {
-			text = *f.address(e)
-		} else if text == "" {
-			text = poolOf(network, f).autoconfigured(nic.HWAddr)
-		}
-		nic.Address, _ = netip.ParseAddr(text) // zero for "" and "none"
-		all = append(all, nic)
+		all = append(all, v.bridgedNIC(i, name, devices[name], network, f))
 	}
 	return all
+}
+
+// bridgedNIC is BridgedNICs for one expanded device, which must be on the network.
+func (v *View) bridgedNIC(i *Instance, name string, device map[string]string, network *Entity, f family) BridgedNIC {
+	nic := BridgedNIC{Device: name, HWAddr: canonicalMAC(i.HWAddr(name, device))}
+	text := WithoutPrefixLength(device[string(f)+".address"])
+	if e, ok := v.EndpointOf(i.ID, name); ok {
+		text = *f.address(e)
+	} else if text == "" {
+		text = poolOf(network, f).autoconfigured(nic.HWAddr)
+	}
+	nic.Address, _ = netip.ParseAddr(text) // zero for "" and "none"
+	return nic
 }
 
 // reservedTargets returns the addresses of an overlay that are not allocated automatically, because forwards lead to them.

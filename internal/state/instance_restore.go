@@ -54,7 +54,8 @@ func applyInstanceRestore(tx *transaction, b *InstanceRestore) (any, error) {
 			return nil, err
 		}
 		if tx.has(FeatureRelayCheck) { // before the owner stops the container
-			if err := tx.permitRelays(next); err != nil {
+			before, after := newBypassFinder(&View{txn: tx.before}), newBypassFinder(tx.view())
+			if err := tx.permitRelays(next, before, after); err != nil {
 				return nil, err
 			}
 		}
