@@ -89,7 +89,7 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	if f.Config, err = forwardConfig(f.Config, listen, network); err != nil {
 		return nil, nil, err
 	}
-	if f.Ports, err = forwardPorts(&f, listen, network); err != nil {
+	if f.Ports, err = forwardPorts(&f, listen, network, tx.keepsSharedTarget(&f)); err != nil {
 		return nil, nil, err
 	}
 	f.Reserved = tx.reservationsFor(&f)
@@ -137,8 +137,18 @@ func outsideSubnet(network *Entity, a netip.Addr, format string, args ...any) er
 	return invalidForward(format, args...).WithHint("network %s has no subnet of this IP version", network.Name)
 }
 
-// forwardPorts validates the port specifications of a forward, and returns them in canonical form.
-func forwardPorts(f *Forward, listen netip.Addr, network *Entity) ([]api.NetworkForwardPort, error) {
+// keepsSharedTarget reports whether the stored forward has the default target of f, and a port with the same target. That results
+// when one of the two follows a NIC to the other's address, and must not block later edits.
+func (tx *readTx) keepsSharedTarget(f *Forward) bool {
+	old, ok := forwardTable.get(tx.Txn, primary, f.key())
+	target := f.Config[api.ForwardTargetKey]
+	return ok && tx.has(FeatureFollowedTargets) && old.Config[api.ForwardTargetKey] == target &&
+		slices.ContainsFunc(old.Ports, func(p api.NetworkForwardPort) bool { return p.TargetAddress == target })
+}
+
+// forwardPorts validates the port specifications of a forward, and returns them in canonical form. mayShare allows a port to have
+// the default target.
+func forwardPorts(f *Forward, listen netip.Addr, network *Entity, mayShare bool) ([]api.NetworkForwardPort, error) {
 	var out []api.NetworkForwardPort
 	taken := map[string]api.Ports{} // by protocol
 	for n, p := range f.Ports {
@@ -152,7 +162,7 @@ func forwardPorts(f *Forward, listen netip.Addr, network *Entity) ([]api.Network
 		case !ok:
 			return nil, invalidForward("Invalid target address in port specification %d", n).
 				WithHint("use an IP address; incus list shows those of the instances")
-		case target.String() == f.Config[api.ForwardTargetKey]:
+		case target.String() == f.Config[api.ForwardTargetKey] && !mayShare:
 			return nil, invalidForward("Target address is same as default target address in port specification %d", n).
 				WithHint("the default target already receives all ports; unset %s to forward only some", api.ForwardTargetKey)
 		case target.Is4() != listen.Is4():

@@ -47,6 +47,10 @@ func bridgeAddresses(txn *memdb.Txn, id string) (project string, all []nicAddres
 	if !ok || i.Phase == InstanceDeleting {
 		return "", nil
 	}
+	return i.Project, bridgeAddressesOf(txn, i)
+}
+
+func bridgeAddressesOf(txn *memdb.Txn, i *Instance) (all []nicAddress) {
 	view := &View{txn: txn}
 	devices, seen := expanded(txn, i).Devices, map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -64,7 +68,11 @@ func bridgeAddresses(txn *memdb.Txn, id string) (project string, all []nicAddres
 			}
 		}
 	}
-	return i.Project, all
+	return all
+}
+
+func includesAddress(all []nicAddress, at nicAddress) bool {
+	return slices.ContainsFunc(all, func(other nicAddress) bool { return other.bridgeAddress == at.bridgeAddress })
 }
 
 // followReservations reserves the targets that the command's instances have given up. If strict is set, it rejects a NIC that
@@ -73,14 +81,11 @@ func (tx *transaction) followReservations(strict bool) error {
 	if !tx.has(FeatureTargetReservations) || forwardTable.size(tx.counts) == 0 {
 		return nil
 	}
-	includes := func(all []nicAddress, at nicAddress) bool {
-		return slices.ContainsFunc(all, func(other nicAddress) bool { return other.bridgeAddress == at.bridgeAddress })
-	}
 	for _, id := range distinct(tx.parents) {
 		formerProject, had := bridgeAddresses(tx.before, id)
 		project, has := bridgeAddresses(tx.Txn, id)
 		for _, at := range had {
-			if includes(has, at) {
+			if includesAddress(has, at) {
 				continue
 			}
 			if err := tx.followTarget(at, has); err != nil {
@@ -89,7 +94,7 @@ func (tx *transaction) followReservations(strict bool) error {
 			tx.reserve(at.bridgeAddress, formerProject)
 		}
 		for _, at := range has {
-			if strict && at.member != "" && !includes(had, at) && tx.isReservedForOther(at.bridgeAddress, project) {
+			if strict && at.member != "" && !includesAddress(had, at) && tx.isReservedForOther(at.bridgeAddress, project) {
 				return api.Errorf(api.BadRequest, ipReserved, at.address).WithHint(ipReservedHint).WithCode(409)
 			}
 		}
@@ -100,22 +105,49 @@ func (tx *transaction) followReservations(strict bool) error {
 // followTarget leads the forwards to an address that a NIC has given up to the NIC's new one, if has includes one. Only an overlay
 // knows that no other container uses that address. On an ordinary bridge it may be leased, so an edit is rejected instead.
 func (tx *transaction) followTarget(old nicAddress, has []nicAddress) error {
+	next, forwards := tx.leftBehind(old, has)
+	if old.member == "" {
+		for _, f := range forwards {
+			tx.retarget(f, old.address, next.address)
+		}
+		return nil
+	}
+	if len(forwards) > 0 && (tx.cmd.Kind == KindInstanceUpdate || tx.cmd.Kind == KindProfileUpdate) {
+		return errReaddressedTarget(old)
+	}
+	return nil
+}
+
+// leftBehind returns the address in has that replaces old on the same NIC, and the forwards that lead to old. It returns no forwards
+// if the NIC has no new address.
+func (tx *readTx) leftBehind(old nicAddress, has []nicAddress) (next nicAddress, forwards []*Forward) {
 	next, ok := collect.Find(has, func(at nicAddress) bool {
 		at.address = old.address
 		return at == old
 	})
 	if !ok || !tx.has(FeatureFollowedTargets) {
-		return nil
+		return next, nil
 	}
-	isEdit := tx.cmd.Kind == KindInstanceUpdate || tx.cmd.Kind == KindProfileUpdate
-	for _, f := range tx.forwardsAt(old.bridgeAddress) {
-		switch {
-		case !slices.Contains(f.Targets(), netip.MustParseAddr(old.address)):
-		case old.member == "":
-			tx.retarget(f, old.address, next.address)
-		case isEdit:
-			return api.Errorf(api.InUse, "The address %s of device %q is the target of a network forward", old.address, old.device).
-				WithHint("first change the target to %s, or remove it: incus network forward edit", next.address)
+	target := netip.MustParseAddr(old.address)
+	return next, collect.Filter(tx.forwardsAt(old.bridgeAddress), func(f *Forward) bool { return slices.Contains(f.Targets(), target) })
+}
+
+// errReaddressedTarget does not advise changing the target first, which would publish whichever container has leased the new address.
+func errReaddressedTarget(old nicAddress) error {
+	return api.Errorf(api.InUse, "The address %s of device %q is the target of a network forward", old.address, old.device).
+		WithHint("remove the target with incus network forward edit, change the address, restart the container, " +
+			"and add the port again with the container's name")
+}
+
+// CheckForwardTargets returns the error with which "instance.update" would reject a new address of a forward's target.
+func (v *View) CheckForwardTargets(old, next *Instance) error {
+	tx, has := v.read(), bridgeAddressesOf(v.txn, next)
+	for _, at := range bridgeAddressesOf(v.txn, old) {
+		if at.member == "" || includesAddress(has, at) {
+			continue
+		}
+		if _, forwards := tx.leftBehind(at, has); len(forwards) > 0 {
+			return errReaddressedTarget(at)
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -89,7 +90,32 @@ func TestTargetOfAForwardOnABridgeChangesItsAddressAfterTheForward(t *testing.T)
 	w.forward("id2", "192.0.2.2", "tcp 80 10.0.0.9") // another member's bridge
 	w.forward("id1", "192.0.2.1", "tcp 80 10.0.0.9")
 	w.rejectedWith("is the target of a network forward", KindInstanceUpdate, w.readdress("10.0.0.8"))
-	next := forwardOf("id1", "192.0.2.1", "tcp 80 10.0.0.8")
+	view, update := w.s.View(), w.readdress("10.0.0.8")
+	if err := view.TryRefresh(update, nil, nil, nil); !errors.Is(err, api.InUse) {
+		t.Errorf("a refresh: %v", err)
+	}
+	readdressed := w.instance("i1").Clone()
+	if err := view.CheckForwardTargets(w.instance("i1"), readdressed); err != nil {
+		t.Errorf("the check of the same address: %v", err)
+	}
+	readdressed.Devices = update.Devices
+	if err := view.CheckForwardTargets(w.instance("i1"), readdressed); !errors.Is(err, api.InUse) {
+		t.Errorf("the check of a new address: %v", err)
+	}
+	next := forwardOf("id1", "192.0.2.1")
 	w.must(KindForwardUpdate, ForwardUpdate{Forward: next, Expect: w.s.View().Forwards("br0")[0].Hash()})
 	w.must(KindInstanceUpdate, w.readdress("10.0.0.8"))
+}
+
+func TestForwardStaysEditableAfterAPortFollowsToTheDefaultTarget(t *testing.T) {
+	w := withOverlay(t)
+	w.launchOnBridge(1, "id1", "ipv4.address=10.0.0.9")
+	w.forward("", "192.0.2.1", "target_address=10.0.0.8", "tcp 8080 10.0.0.9 80")
+	w.must(KindInstanceUpdate, w.readdress("10.0.0.8"))
+	next := *w.s.View().Forwards("br0")[0]
+	expect := next.Hash()
+	next.Description = "edited"
+	w.must(KindForwardUpdate, ForwardUpdate{Forward: next, Expect: expect})
+	next.Listen = "192.0.2.2"
+	w.rejectedWith("same as default target", KindForwardCreate, ForwardCreate{next})
 }

@@ -6,7 +6,7 @@ import "incusd/api"
 // updating its settings. It changes nothing. update.Expect is ignored. The error names only objects that by may see.
 func (v *View) TryRefresh(update InstanceUpdate, added []Snapshot, outdated []*Snapshot, by *api.EventRequestor) error {
 	_, err := v.simulate(func(tx *transaction) error {
-		tx.cmd.Requestor = by
+		tx.cmd.Kind, tx.cmd.Requestor = KindInstanceUpdate, by
 		i, err := tx.ownedInstance(update.ID, update.Generation)
 		if err != nil {
 			return err

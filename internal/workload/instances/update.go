@@ -91,6 +91,9 @@ func (r *runner) applyUpdate(
 	if err != nil {
 		return err
 	}
+	if err := view.CheckForwardTargets(i, next); err != nil { // before the container gets the address
+		return err
+	}
 	admit, err := r.prepareNewDisks(ctx, view, i, next, rootDevices)
 	if err != nil {
 		return err
