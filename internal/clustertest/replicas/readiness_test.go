@@ -87,7 +87,7 @@ func TestHolderThatIsNotReadyDoesNotTakeOver(t *testing.T) {
 			c.Advance(time.Minute) // the next round reports the usage
 		}, "lacks the memory"),
 		"ID range taken": unready(func(c *failoverCluster) {
-			isolated := api.ConfigMap{"security.idmap.isolated": "true", "security.idmap.size": fmt.Sprint(idmap.IsolatedRange().Size/2 + 1)}
+			isolated := api.ConfigMap{"security.idmap.isolated": "true", "security.idmap.size": fmt.Sprint(idmap.IsolatedRange().Size - 1)}
 			fixture.Must(c.t, c.patch(api.InstancePut{Config: isolated}))
 			rival := fixture.EmptyInstance("rival")
 			rival.Config = isolated

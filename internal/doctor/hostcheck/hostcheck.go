@@ -47,7 +47,11 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 	root := os.DirFS("/")
 	problems := c.checkLXC()
 	if os.Geteuid() == 0 {
-		problems = append(problems, checkIDs(root, idmap.HostRange())...)
+		idProblems := checkIDs(root, idmap.HostRange())
+		if len(idProblems) == 0 { // otherwise their remedy names both ranges
+			idProblems = checkIsolation(view, member)
+		}
+		problems = append(problems, idProblems...)
 		problems = append(problems, checkCgroups(runtime.MissingControllers())...)
 		problems = append(problems, checkAppArmor(root)...)
 	}

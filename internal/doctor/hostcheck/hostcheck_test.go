@@ -16,7 +16,7 @@ func TestIDRangesAndAppArmor(t *testing.T) {
 	const enabled = "sys/module/apparmor/parameters/enabled"
 	for _, c := range []struct{ file, text, want string }{
 		{"etc/subuid", "alice:100000:65536", "[]"},
-		{"etc/subuid", "alice:1000000:65536", "make `root:1065536:1000000000` the only line"},
+		{"etc/subuid", "alice:1000000:65536", "make `root:1065536:1000000000` and `root:1001065536:1000000000`, in this order"},
 		{"etc/subgid", "root:500000:10", "do not give root the same range"},
 		{"proc/self/uid_map", "0 100000 65536", "do not all exist"},
 		{"proc/sys/user/max_user_namespaces", "0\n", "user namespaces are disabled"},

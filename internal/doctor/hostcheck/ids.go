@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/doctor/findings"
+	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"
 )
 
@@ -29,6 +30,11 @@ func checkIDs(root fs.FS, used idmap.Range) []api.HostProblem {
 	if free, ok := idmap.FreeRange(1_000_000, mapped, others); ok {
 		remedy = fmt.Sprintf("make `root:%d:%d` the only line for root in both /etc/subuid and /etc/subgid, and restart the containers",
 			free.Base, free.Size)
+		below := idmap.Delegation{Range: idmap.Range{Size: free.Base + free.Size}}
+		if above, ok := idmap.FreeRange(below.Size, mapped, append(others, below)); ok { // for isolated containers
+			remedy = fmt.Sprintf("make `root:%d:%d` and `root:%d:%d`, in this order, the only lines for root in both /etc/subuid and "+
+				"/etc/subgid, and restart the containers", free.Base, free.Size, above.Base, above.Size)
+		}
 	}
 	if !slices.ContainsFunc(mapped, func(r idmap.Range) bool { return r.Contains(used) }) {
 		return problem(api.SeverityError, findings.IDRange,
@@ -47,4 +53,20 @@ func checkIDs(root fs.FS, used idmap.Range) []api.HostProblem {
 		}
 	}
 	return nil
+}
+
+// checkIsolation reports a host whose isolated containers get parts of the shared range, because root has no second one.
+func checkIsolation(view *state.View, member string) []api.HostProblem {
+	isIsolated := func(i *state.Instance) bool {
+		config, _ := view.Expand(i)
+		isolated, _ := api.ParseBool(config["security.idmap.isolated"])
+		return isolated
+	}
+	missing, ok := idmap.MissingDelegation()
+	if !ok || !slices.ContainsFunc(view.InstancesOn(member), isIsolated) {
+		return nil
+	}
+	return problem(api.SeverityNotice, findings.IDRange, "isolated containers get IDs inside the range that the other containers share",
+		fmt.Sprintf("append `root:%d:%d` to both /etc/subuid and /etc/subgid; existing containers keep their IDs until you renew them",
+			missing.Base, missing.Size))
 }

@@ -71,6 +71,21 @@ func rangeForIsolation(users, groups, namespace string) Range {
 	return shared.withoutFirst()
 }
 
+// MissingDelegation returns a range that root needs in /etc/subuid and /etc/subgid, so that isolated ranges lie above the shared one.
+// ok is false if they do so already, or if there is no room.
+func MissingDelegation() (missing Range, ok bool) {
+	return missingDelegation(read("/etc/subuid"), read("/etc/subgid"), read("/proc/self/uid_map"))
+}
+
+func missingDelegation(users, groups, namespace string) (Range, bool) {
+	shared := rangeForRoot(users, groups)
+	if !shared.Overlaps(rangeForIsolation(users, groups, namespace)) {
+		return Range{}, false
+	}
+	_, others := ParseDelegations(users + "\n" + groups)
+	return FreeRange(shared.end(), ParseNamespace(namespace), append(others, Delegation{Range: Range{0, shared.end()}}))
+}
+
 // A Delegation is a line of /etc/subuid or /etc/subgid.
 type Delegation struct {
 	// Owner describes whose IDs these are, such as "the user alice".

@@ -132,7 +132,8 @@ func isShared(host Range, ids runtime.IDs) bool {
 }
 
 // isolate allocates an isolated range: the configured one, the previous one if it is still free, or the first free one in
-// pool. The previous one may also lie in the host's shared range.
+// pool. The previous one may also lie in the host's shared range. If pool is full, a container that has had a range gets one there,
+// so that a small pool does not keep it from moving or failing over.
 func isolate(host, pool Range, taken []Range, config map[string]string, previous string) (Range, error) {
 	own := Range{Size: isolatedSize}
 	if size := config["security.idmap.size"]; size != "" {
@@ -153,17 +154,23 @@ func isolate(host, pool Range, taken []Range, config map[string]string, previous
 	}
 	fitsIn := func(r Range) bool { return r.Contains(own) && !isTaken(own) }
 	own.Base, _ = strconv.ParseUint(previous, 10, 32)
+	pools := []Range{pool}
+	if own.Base != 0 {
+		pools = append(pools, host.withoutFirst())
+	}
 	if fitsIn(pool) || fitsIn(host.withoutFirst()) {
 		return own, nil
 	}
-	starts := []uint64{pool.Base} // a free range starts here or at the end of another
+	starts := []uint64{pool.Base, host.withoutFirst().Base} // a free range starts here or at the end of another
 	for _, r := range taken {
 		starts = append(starts, r.end())
 	}
 	slices.Sort(starts)
-	for _, own.Base = range starts {
-		if fitsIn(pool) {
-			return own, nil
+	for _, p := range pools {
+		for _, own.Base = range starts {
+			if fitsIn(p) {
+				return own, nil
+			}
 		}
 	}
 	return own, api.Errorf(api.BadRequest, "Not enough uid/gid available for the container").
@@ -257,14 +264,19 @@ func fillGaps(r Range, given runtime.IDs, kind runtime.IDRange) (runtime.IDs, er
 	return all, nil
 }
 
-// RawLines returns the lines of raw.idmap by which a map has got IDs from outside the host's ranges for containers.
-func RawLines(ids runtime.IDs) (lines string) {
+// RawLines returns the lines of raw.idmap by which a map has got IDs from outside the shared range and its own.
+func RawLines(ids runtime.IDs) string { return rawLines(HostRange(), IsolatedRange(), ids) }
+
+func rawLines(shared, pool Range, ids runtime.IDs) (lines string) {
 	if len(ids) < 2 { // raw.idmap always splits a map
 		return ""
 	}
-	usual := []Range{HostRange(), IsolatedRange()}
+	// The parts of an isolated range have the same distance between their IDs inside and outside. As in isShared, the largest decides.
+	largest := slices.MaxFunc(ids, func(a, b runtime.IDRange) int { return cmp.Compare(a.Size, b.Size) })
 	for _, r := range ids {
-		if slices.ContainsFunc(usual, Range{uint64(r.Outside), uint64(r.Size)}.Overlaps) {
+		outside := Range{uint64(r.Outside), uint64(r.Size)}
+		isOwn := pool.Contains(outside) && r.Outside-r.Inside == largest.Outside-largest.Inside
+		if isOwn || shared.Overlaps(outside) {
 			continue
 		}
 		kind := "gid"

@@ -157,3 +157,33 @@ func TestOnlyIsolatedMapsAreTaken(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAContainerWithARangeFallsBackToTheSharedOne(t *testing.T) {
+	host, pool := Range{1_000_000, 1_000_000_000}, Range{1_500_000_000, 70_000}
+	taken := []Range{{1_500_000_000, 65_536}, {1_065_536, 65_536}}
+	for previous, want := range map[string]uint64{"": 0, "0": 0, "1065536": 1_131_072, "1500000000": 1_131_072} {
+		got, err := isolate(host, pool, taken, nil, previous)
+		if (err != nil) != (want == 0) || err == nil && got.Base != want {
+			t.Errorf("after %q: %v %v, expected %d", previous, got, err, want)
+		}
+	}
+}
+
+func TestRawLinesIncludeHostIDsAboveTheSharedRange(t *testing.T) {
+	shared, pool := Range{1_000_000, 1_000_000_000}, Range{1_001_000_000, 1_000_000_000}
+	for _, own := range []Range{shared, {1_065_536, 65_536}, {1_001_065_536, 65_536}} {
+		ids, err := withRawMap(own, "uid 1500000000 1000")
+		if got := rawLines(shared, pool, ids); err != nil || got != "uid 1500000000-1500000000 1000-1000\n" {
+			t.Errorf("with the range %v: %q %v", own, got, err)
+		}
+	}
+}
+
+func TestOnlyALoneLineForRootLacksADelegation(t *testing.T) {
+	const root = "root:1000000:1000000000\n"
+	for lines, want := range map[string]bool{"": false, root: true, root + "root:1001000000:70000": false, root + "me:1001000000:2000000000": false} {
+		if got, ok := missingDelegation(lines, lines, "0 0 4294967295"); ok != want || ok && got != (Range{1_001_000_000, 1_000_000_000}) {
+			t.Errorf("%q: %v %t", lines, got, ok)
+		}
+	}
+}
