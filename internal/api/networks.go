@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/host/network"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -191,6 +192,9 @@ func (s *Server) networkDelete(c *call, _ *raftstore.View, project string) (repl
 func (s *Server) networkStateGet(c *call, view *raftstore.View, scope projectScope) (reply, error) {
 	_, isManaged := view.Network(defaultName, c.name("name"))
 	isShown := view.ShowsNetwork(scope.name, c.name("name"), isManaged) && view.Tenant(c.caller.requestor()).SeesNetwork(scope.name, c.name("name"))
+	if c.caller.kind == RestrictedClient && !isManaged && network.IsOverlayLink(c.name("name")) { // it would confirm a hidden overlay
+		isShown = false
+	}
 	if view.Owner(scope.name, state.ProjectFeatureNetworks) != defaultName || !isShown {
 		return reply{}, api.Errorf(api.NotFound, "Network not found")
 	}

@@ -306,12 +306,24 @@ func TestRestrictedClientNeitherSeesNorJoinsTheNetworkOfAnotherProject(t *testin
 		}
 		s.want("not found", "GET", "/1.0/networks/zebranet", "")
 		s.want("not found", "GET", "/1.0/networks/zebranet/state", "")
+		s.want("not found", "GET", "/1.0/networks/ivh0123456789/state", "") // an overlay's interface, which the fake hosts have
 		s.want("not found", "GET", "/1.0/network-acls/zebranet", "")
 		s.want("Network ACL", "PATCH", "/1.0/instances/plain", `{"devices":{"a":{"type":"nic","network":"br0","security.acls":"zebranet"}}}`)
 		for _, path := range []string{"/1.0/instances/plain", "/1.0/profiles/default"} {
 			s.want("Network not found", "PATCH", path, `{"devices":{"a":{"type":"nic","network":"zebranet"}}}`)
 			s.want("Only managed", "PATCH", path, `{"devices":{"a":{"type":"nic","nictype":"bridged","parent":"zebranet"}}}`)
 		}
+	}
+}
+
+func TestRestrictedClientOverridesAnInheritedNICOnAHiddenNetwork(t *testing.T) {
+	for _, restricted := range []bool{false, true} {
+		s := newShop(t, restricted)
+		s.send("POST", "/1.0/networks", `{"name":"zebra","config":{"security.isolated":"true"}}`, 201)
+		s.admin("PATCH", "/1.0/profiles/default", `{"devices":{"eth0":{"type":"nic","network":"zebra"}}}`)
+		s.send("POST", "/1.0/projects", `{"name":"zebra","config":{"restricted":"true","restricted.networks.access":"zebra"}}`, 201)
+		s.want("", "PATCH", "/1.0/instances/plain", `{"devices":{"eth0":{"type":"nic","network":"zebra","name":"lan0"}}}`)
+		s.want("zebra", "PATCH", "/1.0/instances/plain", `{"devices":{"eth1":{"type":"nic","network":"zebra"}}}`)
 	}
 }
 

@@ -16,6 +16,8 @@ import (
 type Tenant struct {
 	view     *View
 	projects []string
+	// attached has the hidden networks that the tenant may name; see WithAttached.
+	attached []string
 }
 
 // Tenant returns the Tenant for a requestor; nil unless that is a restricted client.
@@ -91,8 +93,9 @@ func (t *Tenant) violation(kind string, settings *Profile, least reach) *api.Err
 	return nil
 }
 
-// addedViolation is violation for the settings of next that old, which may be nil, does not have.
-func (t *Tenant) addedViolation(kind string, old, next *Profile) *api.Error {
+// addedViolation is violation for the settings of next that old, which may be nil, does not have. had is old with the devices that
+// it inherits, whose names and networks next may keep.
+func (t *Tenant) addedViolation(kind string, old, had, next *Profile) *api.Error {
 	added := &Profile{Project: next.Project, Name: next.Name, Config: maps.Clone(next.Config)}
 	maps.DeleteFunc(added.Config, func(key, value string) bool { return old != nil && old.Config[key] == value })
 	exposed := func(device map[string]string) string {
@@ -103,10 +106,10 @@ func (t *Tenant) addedViolation(kind string, old, next *Profile) *api.Error {
 			collect.Put(&added.Devices, name, device)
 		}
 	}
-	if err := t.nameViolation(kind, old, next); err != nil {
+	if err := t.nameViolation(kind, had, next); err != nil {
 		return err
 	}
-	if err := t.nicViolation(old, next); err != nil {
+	if err := t.nicViolation(had, next); err != nil {
 		return err
 	}
 	return t.violation(kind, added, reachShared)
@@ -166,7 +169,7 @@ func (t *Tenant) PermitSettings(old, next *Instance) error {
 	if t == nil {
 		return nil
 	}
-	if err := t.addedViolation("instance", old.localOrNil(), next.local()); err != nil {
+	if err := t.addedViolation("instance", old.localOrNil(), t.withInherited(old), next.local()); err != nil {
 		return err
 	}
 	return t.PermitUse(next)
@@ -218,7 +221,7 @@ func (t *Tenant) PermitProfile(project string, old, next *Profile) error {
 		return nil
 	}
 	settings := &Profile{Project: project, Name: next.Name, Config: next.Config, Devices: next.Devices}
-	if err := t.addedViolation("profile", old, settings); err != nil {
+	if err := t.addedViolation("profile", old, old, settings); err != nil {
 		return err
 	}
 	if err := t.violation("profile", settings, reachHost); err != nil {

@@ -41,10 +41,29 @@ func (t *Tenant) SeesObject(project string, row any) bool {
 // PermitNames refuses the pools, networks and ACLs that the tenant newly names in the devices of an instance, and may not know of. The
 // error is the same whether or not they exist. So it must precede any validation that looks them up. old may be nil.
 func (t *Tenant) PermitNames(old, next *Instance) error {
-	if err := t.nameViolation("instance", old.localOrNil(), next.local()); err != nil {
+	if err := t.nameViolation("instance", t.withInherited(old), next.local()); err != nil {
 		return err
 	}
 	return nil
+}
+
+// withInherited returns the own configuration of an instance with its expanded devices; nil if there is no instance.
+func (t *Tenant) withInherited(i *Instance) *Profile {
+	if t == nil || i == nil {
+		return nil
+	}
+	settings := *i.local()
+	settings.Devices = expanded(t.view.txn, i).Devices
+	return &settings
+}
+
+// WithAttached returns the tenant for a restore with this InstanceCreate.Attached, which may name those networks. The NICs of a lost
+// instance are known only to its backup.
+func (t *Tenant) WithAttached(networks []string) *Tenant {
+	if t == nil {
+		return nil
+	}
+	return &Tenant{view: t.view, projects: t.projects, attached: networks}
 }
 
 // PermitProfileNames is PermitNames for a profile of a project.
@@ -105,16 +124,13 @@ func (t *Tenant) unknownName(project string, had, device map[string]string) (isU
 	return false, nil
 }
 
-// knowsNetwork reports whether a managed network exists, and the project sees it or has a NIC there already. The NICs of a lost
-// instance are known only to its backup, so its restore may name any network that the project's keys allow.
+// knowsNetwork reports whether a managed network exists, and the project sees it or has a NIC there already.
 func (t *Tenant) knowsNetwork(project, name string) bool {
 	_, exists := t.view.Network(t.view.Owner(project, ProjectFeatureNetworks), name)
 	if !exists || !t.view.ShowsNetwork(project, name, true) {
 		return false
 	}
-	isLost := func(l *Loss) bool { return l.Project == project && l.Instance != nil }
-	return t.SeesNetwork(project, name) || len(t.view.ForeignAttachments(project)[name]) > 0 ||
-		t.view.IsRestricted(project) && slices.ContainsFunc(t.view.Losses(), isLost)
+	return t.SeesNetwork(project, name) || slices.Contains(t.attached, name) || len(t.view.ForeignAttachments(project)[name]) > 0
 }
 
 // nicViolation returns the refusal of a NIC to which the tenant gives a network or a MAC address of other projects; nil if there

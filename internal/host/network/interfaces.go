@@ -22,7 +22,7 @@ func (m *Manager) Interfaces() ([]api.Network, error) {
 	if err != nil {
 		return nil, explain(err)
 	}
-	links = slices.DeleteFunc(links, func(link netlink.Link) bool { return overlayLinkPattern.MatchString(link.Attrs().Name) })
+	links = slices.DeleteFunc(links, func(link netlink.Link) bool { return IsOverlayLink(link.Attrs().Name) })
 	out := make([]api.Network, 0, len(links))
 	for _, link := range links {
 		out = append(out, api.Network{

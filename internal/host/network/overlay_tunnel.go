@@ -23,6 +23,9 @@ func TunnelLink(network string) string { return overlayLink("ivx", network) }
 
 var overlayLinkPattern = regexp.MustCompile(`^iv[xhp][0-9a-f]{10}$`)
 
+// IsOverlayLink reports whether a name has the form of an overlay's internal interfaces, which contain a hash of its name.
+func IsOverlayLink(name string) bool { return overlayLinkPattern.MatchString(name) }
+
 func overlayLink(prefix, network string) string {
 	sum := sha256.Sum256([]byte(network))
 	return fmt.Sprintf("%s%x", prefix, sum[:5])

@@ -152,11 +152,15 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 		r.archive.SharedDisks = slices.Collect(maps.Keys(r.disks))
 	}
 	draft := func(ctx context.Context, view *raftstore.View) (*instances.Import, error) {
-		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, r.bind(view.View), r.caller.Requestor)
+		archive := r.bind(view.View)
+		if !r.post.Copy {
+			archive.Attached = r.keptNetworks(view.View)
+		}
+		plan, err := r.cfg.Instances.DraftImport(ctx, view, r.caller.Project, archive, r.caller.Requestor)
 		if err != nil || r.post.Copy {
 			return plan, err
 		}
-		plan.Attached = r.keptNetworks(view.View)
+		plan.Attached = archive.Attached
 		if isLost || !r.caller.Restricted {
 			keepRelays(view.View, plan)
 		}

@@ -23,6 +23,12 @@ import (
 // draft returns the validated row of a new instance on this member. It changes nothing, but may have to download the
 // image, and then reports to progress.
 func (h *host) draft(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor, progress func(string)) (*state.Instance, error) {
+	return h.draftFor(ctx, view, project, post, by, view.Tenant(by), progress)
+}
+
+// draftFor is draft with the tenant that stands for by.
+func (h *host) draftFor(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor,
+	tenant *state.Tenant, progress func(string)) (*state.Instance, error) {
 	switch post.Type {
 	case "", api.InstanceContainer:
 	case "virtual-machine":
@@ -83,7 +89,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 		return nil, err
 	}
 	validate.DropUnsafeVolatile(view.View, i, by)
-	if err := view.Tenant(by).PermitNames(nil, i); err != nil {
+	if err := tenant.PermitNames(nil, i); err != nil {
 		return nil, err
 	}
 	err := validate.Config(view.View, &state.Instance{Project: project}, i)
@@ -91,7 +97,7 @@ func (h *host) draft(ctx context.Context, view *raftstore.View, project string, 
 		_, err = h.rootVolume(view.View, i)
 	}
 	if err == nil {
-		err = cmp.Or(view.PermitInstance(nil, i), view.Tenant(by).PermitSettings(nil, i))
+		err = cmp.Or(view.PermitInstance(nil, i), tenant.PermitSettings(nil, i))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("Failed creating instance record: %w", err) //nolint // text of the protocol

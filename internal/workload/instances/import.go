@@ -49,7 +49,8 @@ type Import struct {
 // lists everything that is missing.
 func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project string, a adapt.Archive, by *api.EventRequestor) (*Import, error) {
 	target := adapt.NewTarget(view.View, project, s.cfg.Store.ID(), a)
-	if err := view.Tenant(by).PermitNames(nil, target.Row()); err != nil {
+	tenant := view.Tenant(by).WithAttached(a.Attached)
+	if err := tenant.PermitNames(nil, target.Row()); err != nil {
 		return nil, adapt.WithOverrideHint(err)
 	}
 	if err := target.Check(); err != nil {
@@ -57,7 +58,7 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	}
 	put, warnings := target.Instance()
 	post := api.InstancesPost{InstancePut: put, Name: a.Instance.Name, Source: api.InstanceSource{Type: "none"}}
-	i, err := s.draft(ctx, view, project, post, by, func(string) {})
+	i, err := s.draftFor(ctx, view, project, post, by, tenant, func(string) {})
 	if err != nil {
 		return nil, adapt.WithOverrideHint(err)
 	}
@@ -90,7 +91,7 @@ func (s *Service) DraftImport(ctx context.Context, view *raftstore.View, project
 	if err := view.PermitSnapshots(project, root.pool.Name, size, len(a.Snapshots)); err != nil {
 		return nil, fmt.Errorf("The instance has %d snapshots: %w", len(a.Snapshots), err) //nolint // shown to the user
 	}
-	snaps, unrestorable, err := s.draftSnapshots(view.View, i, a, view.Tenant(by))
+	snaps, unrestorable, err := s.draftSnapshots(view.View, i, a, tenant)
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,8 @@ type Archive struct {
 	Pool string
 	// SharedDisks names the disks that may mount the volumes of other instances, besides those whose source is overridden.
 	SharedDisks []string
+	// Attached names the networks of other projects on which a restored instance stays; see state.InstanceCreate.
+	Attached []string
 	Overrides
 }
 
