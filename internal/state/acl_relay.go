@@ -40,7 +40,8 @@ func (b RelayBypass) Describe(i *Instance) (cause, next string) {
 	}
 	cause = fmt.Sprintf("Proxy device %q of instance %q in project %q has no NAT, ", b.Device, i.Name, i.Project) +
 		fmt.Sprintf("and bypasses the rule of network ACL %q for the source %.80q", b.ACL, b.rule.Source)
-	next = "give the device nat=true and connect=PROTOCOL:0.0.0.0:PORT, replace it with a network forward, or let it listen on 127.0.0.1"
+	next = "give the device nat=true and connect=PROTOCOL:0.0.0.0:PORT, replace it with a network forward, or let it listen on 127.0.0.1; " +
+		"if the rule names containers, a cluster needs a floating forward on an overlay"
 	return cause, next
 }
 
