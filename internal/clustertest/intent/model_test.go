@@ -139,6 +139,8 @@ func (w *world) power(c *container, s *clustertest.Server, put api.InstanceState
 		c.wish = either
 	case err == nil:
 		c.wish = after
+	case after == wanted && s == w.withoutPool && errors.Is(err, api.NotOwner): // the holder has taken over this very start
+		c.wish = wanted
 	case c.wish != after && (wasKilled || errors.Is(err, api.OutcomeUnknown)):
 		c.wish = either
 	}
