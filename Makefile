@@ -29,7 +29,7 @@ RUN         =
 # Static binaries: no C library, no paths of the machine that built them, no debug information. scripts/test has the same flags.
 COMPILE = -trimpath -gcflags=all=-dwarf=false
 # The compiler allocates much and keeps little, so fewer garbage collections save a fifth of its time.
-GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvcs=false -ldflags "-s -w -X incusd/buildinfo.version=$(VERSION)"
+GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvcs=false -ldflags "-s -w -X incusd/internal/shared/buildinfo.version=$(VERSION)"
 # With the same settings, other go commands reuse the packages that GOBUILD compiles.
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILE)"
 

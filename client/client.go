@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/endorsement"
+	"incusd/internal/shared/endorsement"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/endorsement"
-	"incusd/pathmtu"
+	"incusd/internal/shared/endorsement"
+	"incusd/internal/shared/pathmtu"
 )
 
 // probeLimit limits the search for a cluster member at all its addresses.

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/endorsement"
+	"incusd/internal/shared/endorsement"
 )
 
 // connectLimit limits the attempt to connect to one address, with the handshake. So an address that does not answer

@@ -19,7 +19,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/client/clienttest"
-	"incusd/endorsement"
+	"incusd/internal/shared/endorsement"
 )
 
 // served starts a server that answers GET /1.0 over HTTPS with pair.

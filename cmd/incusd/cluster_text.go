@@ -18,7 +18,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/cluster/recovery"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // A databaseText is the YAML text that show prints and edit reads.

@@ -19,11 +19,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/cmd/internal/help"
 	"incusd/internal/daemon"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/webui"
+	"incusd/internal/shared/buildinfo"
 )
 
 // options are the flags of the daemon.

@@ -13,8 +13,8 @@ import (
 	sdaemon "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
-	"incusd/bounded"
 	"incusd/internal/daemon"
+	"incusd/internal/shared/bounded"
 )
 
 // activateCommand is for a service manager that holds the socket and starts the daemon at the first connection. The

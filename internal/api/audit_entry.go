@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/workload/entities"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bearertoken"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/listen"
+	"incusd/internal/shared/bearertoken"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
+	"incusd/internal/shared/bounded"
 )
 
 // Limits of the memory for handling request bodies, in bytes.

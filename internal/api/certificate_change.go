@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bearertoken"
+	"incusd/internal/shared/bearertoken"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/bounded"
 )
 
 // change reads the body of a PUT or PATCH. It returns a function that makes the new writable part P from an object O:

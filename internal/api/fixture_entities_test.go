@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
-	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/overlay"

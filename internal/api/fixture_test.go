@@ -24,6 +24,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/config"
@@ -34,7 +35,6 @@ import (
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/restic/restictest"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/audit"

@@ -13,13 +13,13 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // consoles tracks the console operation of each instance, by instance ID. A console has one client at a time, since the

@@ -11,10 +11,10 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/buildinfo"
 )
 
 // buildGet says which version this daemon is: GET /internal/build. GET /1.0 has the version of the protocol.

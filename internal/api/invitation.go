@@ -4,8 +4,8 @@ import (
 	"crypto/x509"
 
 	"incusd/api"
-	"incusd/bearertoken"
 	"incusd/internal/config"
+	"incusd/internal/shared/bearertoken"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"

@@ -10,10 +10,10 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/cluster/join"
 	"incusd/internal/cluster/merge"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 	"incusd/internal/server/listen"
 	"incusd/internal/tokens"
 )

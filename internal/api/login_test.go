@@ -13,7 +13,7 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"incusd/api"
-	"incusd/bearertoken"
+	"incusd/internal/shared/bearertoken"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/evacuation"
 	"incusd/internal/workload/instances"
 )

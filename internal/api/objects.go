@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 )

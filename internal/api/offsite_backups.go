@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/backups"

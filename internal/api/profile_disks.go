@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"

@@ -3,7 +3,7 @@ package api
 import (
 	"context"
 
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 	"incusd/internal/server/operations"
 )
 

@@ -3,8 +3,8 @@ package api
 import (
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/recoverykit"
 	"incusd/internal/state"
-	"incusd/recoverykit"
 )
 
 const pathKit = pathRepository + "/kit"

@@ -18,7 +18,7 @@ import (
 	"github.com/gorilla/mux"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // A call is one request, with its caller and the names in its path.

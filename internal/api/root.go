@@ -12,9 +12,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/hostaddr"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/hostaddr"
 	"incusd/internal/state"
 )
 

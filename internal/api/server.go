@@ -14,8 +14,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/doctor"
-	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/server/listen"
 )

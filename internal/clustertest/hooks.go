@@ -7,8 +7,8 @@ import (
 	"maps"
 	"sync"
 
-	"incusd/buildinfo"
 	"incusd/internal/host/hooks"
+	"incusd/internal/shared/buildinfo"
 )
 
 // Hooks are the fake hooks of a server's host. They outlive its daemon. The zero value has no hook.

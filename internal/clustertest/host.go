@@ -8,8 +8,8 @@ import (
 	"net/netip"
 
 	"incusd/api"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/daemon"
-	"incusd/internal/durable/reserve"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"

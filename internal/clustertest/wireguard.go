@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/wireguard"
-	"incusd/internal/wait"
 )
 
 // WireGuard is a mesh interface that carries only probes. The zero value is that of a host that cannot have one.

@@ -9,7 +9,7 @@ import (
 	"unicode"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/support"
 )

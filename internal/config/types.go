@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"incusd/api"
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/schedule"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/failpoint"
+	"incusd/internal/base/failpoint"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )

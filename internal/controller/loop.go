@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
-	"incusd/internal/wait"
 )
 
 // A Loop says when a reconciliation is repeated. All fields are optional.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Job identifies background work, such as the cleanup of one instance. Both fields appear in the log.

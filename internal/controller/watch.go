@@ -3,8 +3,8 @@ package controller
 import (
 	"context"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // A Watch selects tables. It returns a channel that is closed when one of them changes after view.

@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/localstore"
 	"incusd/internal/server/listen"
 )

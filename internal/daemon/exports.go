@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/config"
-	"incusd/internal/durable/reserve"
 	"incusd/internal/host/storage"
 	"incusd/internal/peer"
 )

@@ -9,10 +9,10 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/doctor/hostcheck"
-	"incusd/internal/durable/reserve"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/hooks"
 	"incusd/internal/host/network"

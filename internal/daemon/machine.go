@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/workload/acls"
 	"incusd/internal/workload/catalog"
 	"incusd/internal/workload/entities"

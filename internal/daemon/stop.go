@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/config"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
-	"incusd/internal/wait"
 )
 
 // Done is closed when the daemon has stopped.

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/config"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/network"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/entities"
 )
 

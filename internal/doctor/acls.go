@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/aclrule"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/state"

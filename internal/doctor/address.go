@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/resolve"
 )
 

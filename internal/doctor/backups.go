@@ -1,7 +1,7 @@
 package doctor
 
 import (
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/state"
 	"incusd/internal/workload/backups"

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // ClockOffsets asks all these members for the time, at the same time and within reportTimeout. It returns how far the

@@ -3,7 +3,7 @@ package doctor
 import (
 	"context"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"

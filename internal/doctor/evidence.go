@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"

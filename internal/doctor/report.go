@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/buildinfo"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/buildinfo"
+	"incusd/internal/shared/pathmtu"
 	"incusd/internal/state"
-	"incusd/pathmtu"
 )
 
 // probedMembers is the largest cluster in which every member tries all others. Each attempt is a TLS handshake,

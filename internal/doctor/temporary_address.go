@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/hostaddr"
+	"incusd/internal/shared/hostaddr"
 )
 
 // Temporary reports whether the kernel will remove address from this host; nil if not. A name is reported only if that

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
 )

@@ -3,7 +3,7 @@ package localstore
 import (
 	"os"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // Reserve keeps size bytes allocated beyond the end of the file, so that small changes succeed on a full disk. A change

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 
 	bolt "go.etcd.io/bbolt"
 )

@@ -9,7 +9,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A Store is an open local store. Several goroutines may use it at once. A method that changes something blocks until

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Neighbours are the other members of the cluster. A member that moves to another address asks them for help. Each

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/peer"
-	"incusd/internal/wait"
 )
 
 func TestPreflightWaitsForABusyServer(t *testing.T) {

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

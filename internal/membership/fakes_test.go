@@ -14,12 +14,12 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
 )
 
 // A fixture is the tables of one member and a model of Raft, of which that member is the leader. Its members are called

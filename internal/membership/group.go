@@ -6,7 +6,7 @@ import (
 	"maps"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )

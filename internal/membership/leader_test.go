@@ -9,9 +9,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
 	"incusd/internal/testenv/poll"
-	"incusd/internal/wait"
 )
 
 // within fails unless cond holds within d of the bubble's time.

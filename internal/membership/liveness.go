@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/config"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // trackLiveness records which members are online, as this leader sees them. It writes only changes.

@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"
+	"incusd/internal/shared/buildinfo"
+	"incusd/internal/shared/pathmtu"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
-	"incusd/pathmtu"
 )
 
 // Preflight reports everything that would keep a server from joining, and changes nothing. caller is the fingerprint

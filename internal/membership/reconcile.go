@@ -3,7 +3,7 @@ package membership
 import (
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A StepKind is a kind of change of Raft's configuration.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // A LeadingStore is the replicated store with Raft, on the member that is the leader.

@@ -10,12 +10,12 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/controller/warnings"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // maxClockSkew is how far the members' clocks may differ when data expire.

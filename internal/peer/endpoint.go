@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Transports returns the transport that reaches a member, shows this server's certificate, and accepts no other server.

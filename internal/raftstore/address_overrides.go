@@ -4,7 +4,7 @@ import (
 	"maps"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 

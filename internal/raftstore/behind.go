@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // A member is behind while it knows of a committed entry that it has not applied, usually because its disk is slow. The

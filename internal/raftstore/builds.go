@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"incusd/buildinfo"
+	"incusd/internal/shared/buildinfo"
 	"incusd/internal/state"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 
 	"github.com/hashicorp/raft"
 )

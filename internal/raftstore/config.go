@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/endorsement"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/resolve"
+	"incusd/internal/shared/endorsement"
 	"incusd/internal/state"
 )
 

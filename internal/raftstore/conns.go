@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // conns holds the open connections of a store, so that the store can close them.

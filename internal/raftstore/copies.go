@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // copies finds the members that run twice. The mesh leads to whichever of the two has sent the last packet, so a copy of a member's

@@ -12,7 +12,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // The formats of a database directory. raft.db holds the number under keyFormat. See api.FormatTooNew for the next one.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // askIfNewer connects to a fenced member that claims to be of a later lineage. A fenced member's key alone must not

@@ -12,7 +12,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // fileLog is the file with Raft's log, term and vote. Unlike the library's own store it can be made smaller while it

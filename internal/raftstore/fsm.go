@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // fsm applies committed entries to the tables.

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 )
 
 // A handover follows section 3.10 of the Raft dissertation: the leader stops appending, waits until the successor has its whole

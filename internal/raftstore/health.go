@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/buildinfo"
+	"incusd/internal/shared/buildinfo"
 	"incusd/internal/state"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // followerStallFactor is how many times Timing.DiskStall a follower's write may take before the follower stops

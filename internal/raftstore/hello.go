@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/internal/resolve"
+	"incusd/internal/shared/buildinfo"
 	"incusd/internal/state"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 
 	"github.com/hashicorp/raft"
 )

@@ -19,7 +19,7 @@ import (
 	"pgregory.net/rapid"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/testenv/memory"
 	"incusd/internal/testenv/powerloss"
 	"incusd/internal/testenv/property"

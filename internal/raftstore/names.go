@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/resolve"
-	"incusd/internal/wait"
 )
 
 // minFollowInterval is the shortest time between two lookups of a member's name. Each member looks up all others, so in a

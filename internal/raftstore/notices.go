@@ -3,7 +3,7 @@ package raftstore
 import (
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // notifyPeers tells all members of the newest commit. At most one message is in flight to each. A member that misses

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/state"
 )
 

@@ -3,7 +3,7 @@ package raftstore
 import (
 	"time"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 const (

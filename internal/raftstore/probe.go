@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/resolve"
-	"incusd/internal/wait"
-	"incusd/pathmtu"
+	"incusd/internal/shared/pathmtu"
 )
 
 // ProbeRoundTrips is the number of round trips that Probe needs at most: three to connect, and the rest to find out why a

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // A View is the result of a read: the tables at one index, and who led at that time.

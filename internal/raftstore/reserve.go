@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/internal/durable"
-	"incusd/internal/wait"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 )
 
 // A local database survives a full disk on blocks that are already allocated to its files, since a container that keeps writing

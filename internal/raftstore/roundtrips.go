@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"os"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 
 	"go.etcd.io/bbolt"
 )

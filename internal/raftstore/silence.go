@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 )
 
 // A silence says which members do not answer the leader. The leader finds out, and tells the others with its notices

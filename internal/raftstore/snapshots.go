@@ -9,7 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // The files of a snapshot, as raft.FileSnapshotStore names them.

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // splitBrain tracks the authenticated members that were last seen in a diverged lineage of this cluster. The two

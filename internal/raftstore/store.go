@@ -13,9 +13,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // A Store is one open local database. All its methods may be called concurrently.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // transport is Raft's network transport with these additions:

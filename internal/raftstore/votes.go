@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // A leader keeps its lease as long as heartbeats are answered, even if it commits nothing: its link may drop large packets, or a

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Whether a member can write is decided by the outcome of its proposals. If there is no recent one, it proposes a *write

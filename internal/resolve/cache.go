@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
-	"incusd/internal/durable"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 )
 
 const (

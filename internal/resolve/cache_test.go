@@ -17,8 +17,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 )
 
 const (

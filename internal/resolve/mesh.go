@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 )
 
 // A MeshPath is a member's second address, in the cluster's mesh.

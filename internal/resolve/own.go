@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // lookupOwn is Lookup for a name of this server, whose addresses are verified against the host's interfaces. An answer

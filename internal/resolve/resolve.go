@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Failure begins every text of Explain, so that the text can be recognized after it has passed between members.

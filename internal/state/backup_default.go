@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // One repository is the default. It supplies the repository and the schedule of each instance and custom volume that lacks its own.

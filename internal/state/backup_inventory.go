@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // The inventory has the backups that each repository should contain, so that a verification notices those that have vanished. A backup

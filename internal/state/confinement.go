@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A restricted project is closed while restricted.networks.access names no network. It can attach to the managed bridges, but

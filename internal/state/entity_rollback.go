@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A PendingChange is a change of an entity that some members have yet to apply. If one of them fails, the command that

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // The devices of a profile refer to pools, networks and volumes by name. The index "use" maps each name to those

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // ListenAddress parses the listen address of a forward.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const KindJoinImport = "join.import"

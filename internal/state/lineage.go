@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // maxOrigins bounds the origins of one instance or custom volume. The oldest are forgotten first.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A repository keeps the backups of deleted instances and volumes, so a backup without a row does not show that anything is missing.

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // DefaultGroup is the group that every new member is in. DefaultFailureDomain means that a member has no failure

@@ -13,7 +13,7 @@ import (
 	"strconv"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const (

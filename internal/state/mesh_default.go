@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // An overlay runs over the mesh unless cluster.mesh is false. While the key is unset, the cluster has no overlay, or one that is

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // The row of an instance or a custom volume can outlive its data, usually by a restore onto new disks. Such a row is a record

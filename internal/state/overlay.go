@@ -10,7 +10,7 @@ import (
 	"strconv"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Keys that limit instances: in total on a project, individually on an instance.

@@ -7,7 +7,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A ReplicaCleanup is the recorded request that a member delete data that the replication of one volume has left there.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A replica may have data that its owner lacks: intact files that are damaged on the owner, or rounds that are newer than the

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 func TestProgramFollowsTheRootVolumeThroughATakeover(t *testing.T) {

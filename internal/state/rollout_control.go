@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // RolloutControl is the body of "rollout.control", an administrator's request; see api.RolloutStatePost. A request whose result

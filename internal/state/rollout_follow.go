@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // This file has the effects of a rollout on other commands and loops, and theirs on the rollout.

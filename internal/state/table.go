@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"maps"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 
 	"github.com/hashicorp/go-memdb"
 )

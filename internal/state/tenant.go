@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Tenant decides whether a request of a restricted client could reach a host. It applies the restrictions that protect the hosts

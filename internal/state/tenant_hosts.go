@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // HidesHostNamesFrom reports whether a project is a tenant's, whose networks do not serve the host's /etc/hosts by default.

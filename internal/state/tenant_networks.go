@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A network that belongs to other projects is closed to a tenant, also in a project without "restricted". It is hidden with its ACLs,

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/buildinfo"
+	"incusd/internal/shared/buildinfo"
 )
 
 func TestNeededVersionIsMinimumOfAllMembers(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A volume's name is unique on the member that holds it: each member of a cluster may have a volume "images" on the

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // diskIn returns a profile that has the volume "data", or a directory of it.

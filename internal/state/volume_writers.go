@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // IsWritableVolumeDevice reports whether a device mounts a custom volume, and permits writing to it.

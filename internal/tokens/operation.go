@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )

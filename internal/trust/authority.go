@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // Files of an Authority in the state directory.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // File modes of a key pair's two files.

@@ -23,7 +23,7 @@ import (
 	"time"
 	"unicode"
 
-	"incusd/endorsement"
+	"incusd/internal/shared/endorsement"
 )
 
 // Usage says whether a certificate is for a server or for a client. It is never for both.

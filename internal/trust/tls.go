@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/endorsement"
-	"incusd/pathmtu"
+	"incusd/internal/shared/endorsement"
+	"incusd/internal/shared/pathmtu"
 )
 
 // MemberServerName is the server name that members use when they call each other. A listener that is called by this

@@ -9,9 +9,8 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/allowance"
 	daemonapi "incusd/internal/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/cluster/join"
 	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
@@ -21,13 +20,14 @@ import (
 	"incusd/internal/host/network"
 	"incusd/internal/server/operations"
 	"incusd/internal/server/webhook"
+	"incusd/internal/shared/bounded"
+	"incusd/internal/shared/simplestreams"
+	"incusd/internal/shared/yamltext"
 	"incusd/internal/state"
 	"incusd/internal/workload/exports"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/images/oci"
 	"incusd/internal/workload/remotecopy"
-	"incusd/simplestreams"
-	"incusd/yamltext"
 )
 
 // limits has the numbers of the tables in docs/reference/limits.md, each by the words before it.

@@ -22,7 +22,7 @@ var decoders = map[string][]string{
 // unbounded has the files of the daemon that may call the decoders, by the source of their input. Nothing here may read what a
 // client, a container, an image, an archive, a foreign server or a foreign program has written, unless that has passed a limit.
 var unbounded = map[string][]string{
-	"the limit is in this file":                          {"bounded/bounded.go", "internal/compression/read.go"},
+	"the limit is in this file":                          {"internal/shared/bounded/bounded.go", "internal/base/compression/read.go"},
 	"a part of a text that package bounded has admitted": {"api/configmap_json.go"},
 	"a token, whose length is limited":                   {"api/jointoken.go", "api/tokentext.go"},
 	"the cluster's log, snapshots and events": {
@@ -41,7 +41,7 @@ var unbounded = map[string][]string{
 		"internal/workload/guard/main.go", "internal/workload/guard/process.go", "internal/workload/images/render.go",
 	},
 	"a file that only the daemon writes": {
-		"internal/durable/durable.go", "internal/host/network/nic_record.go", "internal/host/network/retained.go",
+		"internal/base/durable/durable.go", "internal/host/network/nic_record.go", "internal/host/network/retained.go",
 		"internal/host/network/targets.go",
 		"internal/host/proxy/record.go", "internal/host/storage/marker.go", "internal/localstore/file.go", "internal/localstore/hint.go",
 		"internal/raftstore/rollback.go", "internal/workload/failover/grace.go", "internal/workload/forwards/reconciler.go",

@@ -23,14 +23,14 @@ const module = "incusd"
 // isolated has the packages that may import only these packages of the project.
 var isolated = map[string][]string{
 	// It checks the transfers, so it must share no code with them. fsmagic has only constants.
-	"internal/host/storage/compare": {"internal/fsmagic"},
+	"internal/host/storage/compare": {"internal/base/fsmagic"},
 	// They run before the other packages are initialized.
 	"cmd/incusd/internal/early":        {"internal/host/runtime/consolelog", "internal/host/runtime/inside"},
 	"internal/host/runtime/consolelog": {},
-	"internal/host/runtime/inside":     {"internal/collect"},
+	"internal/host/runtime/inside":     {"internal/base/collect"},
 	// Other programs import them.
 	"api":    {},
-	"client": {"api", "endorsement", "pathmtu"},
+	"client": {"api", "internal/shared/endorsement", "internal/shared/pathmtu"},
 }
 
 // confined has the libraries that only these packages may import.
@@ -41,11 +41,11 @@ var confined = map[string][]string{
 	"go.etcd.io/bbolt":                    {"internal/localstore", "internal/raftstore"},
 	"github.com/hashicorp/go-memdb":       {"internal/state"},
 	"github.com/gorilla/mux":              {"internal/api"},
-	"github.com/golang-jwt/jwt/v5":        {"bearertoken"},
+	"github.com/golang-jwt/jwt/v5":        {"internal/shared/bearertoken"},
 	// They decode outside input without a limit, so the packages that use them set one.
 	"github.com/google/go-containerregistry": {"internal/workload/images/oci", "internal/testenv/registry"},
 	"github.com/opencontainers/umoci":        {"internal/workload/images/oci"},
-	"github.com/klauspost/compress":          {"internal/compression", "internal/testenv/registry"},
+	"github.com/klauspost/compress":          {"internal/base/compression", "internal/testenv/registry"},
 }
 
 // programs are what is installed.
@@ -150,7 +150,7 @@ func TestCommandLineIsFreeOfTheDaemon(t *testing.T) {
 	all := packages(t)
 	for _, path := range []string{"cmd/incus", "client", "api"} {
 		for _, dep := range all[path].Deps {
-			if strings.HasPrefix(dep, module+"/internal/") || strings.Contains(dep, "hashicorp/") {
+			if imported, ok := own(dep); ok && isOfDaemon(imported) || strings.Contains(dep, "hashicorp/") {
 				t.Errorf("%s depends on %s", path, dep)
 			}
 		}
@@ -190,7 +190,7 @@ func TestRaftStaysInTheStore(t *testing.T) {
 // The library's encoder writes some strings in a form that does not read back.
 func TestOnlyYAMLTextWritesYAML(t *testing.T) {
 	for path, p := range packages(t) {
-		if path == "yamltext" || strings.HasPrefix(path, "test/") || strings.HasPrefix(path, "internal/testenv/") {
+		if path == "internal/shared/yamltext" || strings.HasPrefix(path, "test/") || strings.HasPrefix(path, "internal/testenv/") {
 			continue
 		}
 		for _, file := range p.GoFiles {

@@ -25,14 +25,8 @@ var layers = [][]string{
 	{"host", "state", "localstore", "trust"},
 	{"config"},
 	{"resolve"},
-	{"compression", "durable", "failpoint", "lock", "wait"},
-	{"allowance", "collect", "fsmagic"},
-}
-
-// sharedWithClient are the packages outside internal that the daemon may import.
-var sharedWithClient = []string{
-	"api", "bearertoken", "bounded", "buildinfo", "endorsement", "hostaddr", "pathmtu", "recoverykit", "simplestreams", "spelling",
-	"yamltext",
+	{"base"},
+	{"shared"},
 }
 
 // exceptions are the imports that the layers would forbid.
@@ -42,7 +36,7 @@ var exceptions = map[string][]string{
 }
 
 func isOfDaemon(path string) bool {
-	return path == "cmd/incusd" || strings.HasPrefix(path, "internal/")
+	return path == "cmd/incusd" || strings.HasPrefix(path, "internal/") && !strings.HasPrefix(path, "internal/shared/")
 }
 
 // layerOf returns the directory of internal that has a package, and the index of its layer. The index is -1 for cmd/incusd.
@@ -53,7 +47,7 @@ func layerOf(path string) (directory string, layer int) {
 
 func mayImport(path, imported string) bool {
 	if !strings.HasPrefix(imported, "internal/") {
-		return slices.Contains(sharedWithClient, imported)
+		return imported == "api"
 	}
 	directory, layer := layerOf(path)
 	importedDirectory, importedLayer := layerOf(imported)
@@ -82,6 +76,16 @@ func TestEachDirectoryOfInternalIsInALayer(t *testing.T) {
 	for _, entry := range entries {
 		if _, layer := layerOf(entry.Name()); layer < 0 {
 			t.Errorf("internal/%s is in no layer; prefer a package inside an existing directory", entry.Name())
+		}
+	}
+}
+
+func TestOnlyTheDocumentedPackagesArePublic(t *testing.T) {
+	documented := []string{"api", "client", "client/clienttest"}
+	for path := range packages(t) {
+		top, _, _ := strings.Cut(path, "/")
+		if !slices.Contains([]string{"cmd", "internal", "test"}, top) && !slices.Contains(documented, path) {
+			t.Errorf("other modules can import %s, which docs/reference/go-client.md does not document; move it below internal", path)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 // connecting has the files of the daemon that connect a program's output themselves, by its destination.
 var connecting = map[string][]string{
 	"a writer of package bounded, or a stream": {
-		"bounded/output.go", "internal/compression/program.go", "internal/host/network/dnsmasq.go",
+		"internal/shared/bounded/output.go", "internal/base/compression/program.go", "internal/host/network/dnsmasq.go",
 		"internal/host/network/dnsmasq_supervisor.go", "internal/host/restic/process.go", "internal/host/storage/command_stream.go",
 		"internal/workload/images/squashfs.go",
 	},

@@ -16,7 +16,7 @@ const yamlLibrary = "go.yaml.in/yaml/v3"
 // The library's decoder needs quadratic time and memory, so a few kilobytes from a client could exhaust the daemon.
 func TestOnlyYAMLTextReadsYAML(t *testing.T) {
 	for name, p := range packages(t) {
-		if name == "yamltext" || strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "internal/testenv/") {
+		if name == "internal/shared/yamltext" || strings.HasPrefix(name, "test/") || strings.HasPrefix(name, "internal/testenv/") {
 			continue
 		}
 		hasNodes := slices.Contains(p.Imports, yamlLibrary)
@@ -26,7 +26,7 @@ func TestOnlyYAMLTextReadsYAML(t *testing.T) {
 					t.Errorf("%s/%s uses yaml.%s; use package yamltext", name, file, used)
 				}
 			}
-			used := namesOf(t, filepath.Join(p.Dir, file), module+"/yamltext", "yamltext")
+			used := namesOf(t, filepath.Join(p.Dir, file), module+"/internal/shared/yamltext", "yamltext")
 			hasNodes = hasNodes || slices.Contains(used, "Parse") || slices.Contains(used, "Documents")
 		}
 		if !hasNodes {

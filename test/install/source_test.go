@@ -65,7 +65,7 @@ func TestWhatACloneInstallsFormsACluster(t *testing.T) {
 //test:long
 func TestProgramsOfTheGoCommandKnowTheirRelease(t *testing.T) {
 	_, sh := clone(t)
-	release, commit := sh("cat buildinfo/VERSION"), sh("git rev-parse HEAD | cut -c-7")
+	release, commit := sh("cat internal/shared/buildinfo/VERSION"), sh("git rev-parse HEAD | cut -c-7")
 	for _, step := range []struct{ build, want string }{
 		{`GOBIN="$PWD/bin" go install -buildvcs=auto ./cmd/...`, release + "+g" + commit}, // the default, unless GOFLAGS changes it
 		{"rm -rf .git bin; go build -o bin/ ./cmd/...", release},
@@ -85,7 +85,9 @@ func TestVersionsGrowWithReleasesAndCommits(t *testing.T) {
 	servers.Need(t, "dpkg")
 	_, sh := clone(t)
 	const commit = "git -c user.name=test -c user.email=test@example.org commit -q --all --allow-empty -m next"
-	number := func(version string) string { return "echo '" + version + "' >buildinfo/VERSION; " + commit }
+	number := func(version string) string {
+		return "echo '" + version + "' >internal/shared/buildinfo/VERSION; " + commit
+	}
 	before := "0.3.0+999.g1a2b3c4" // the highest kind of version that was derived from tags
 	for _, step := range []struct{ script, want string }{
 		{":", `^\d+\.\d+\.\d+`},

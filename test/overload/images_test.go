@@ -13,10 +13,10 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
+	"incusd/internal/shared/yamltext"
 	"incusd/internal/testenv/registry"
 	"incusd/internal/workload/images/oci"
-	"incusd/yamltext"
 )
 
 //test:long

@@ -16,7 +16,7 @@ import (
 
 	"incusd/api"
 	daemonapi "incusd/internal/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const (

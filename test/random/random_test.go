@@ -9,8 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"incusd/internal/base/collect"
 	"incusd/internal/clustertest"
-	"incusd/internal/collect"
 	"incusd/internal/testenv/seeds"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )

@@ -11,12 +11,12 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
 )
 
 // enter claims the token, requests admission, synchronizes the new database, and makes this server a member.

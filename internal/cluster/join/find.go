@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/endorsement"
+	"incusd/internal/base/wait"
 	"incusd/internal/peer"
 	"incusd/internal/resolve"
+	"incusd/internal/shared/endorsement"
+	"incusd/internal/shared/pathmtu"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
-	"incusd/pathmtu"
 )
 
 // findMember tries firstAddresses at once, and the others after othersDelay. In a large cluster that saves a TLS handshake with

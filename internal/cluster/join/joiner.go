@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/failpoint"
+	"incusd/internal/base/failpoint"
+	"incusd/internal/base/wait"
 	"incusd/internal/localstore"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
 )
 
 // Time limits of a join's steps.

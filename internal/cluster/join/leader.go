@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/pathmtu"
+	"incusd/internal/shared/pathmtu"
 )
 
 // Any member may run the preflight, but only the leader sends the cluster's state, and the leader may change during a

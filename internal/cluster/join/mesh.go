@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/server/operations"
-	"incusd/internal/wait"
 )
 
 // A server with a token joins over the cluster's mesh, which also reaches members behind NAT. If that fails, or without a token, it

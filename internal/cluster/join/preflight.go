@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // prepare finds the cluster and asks it for all problems. It changes nothing anywhere.

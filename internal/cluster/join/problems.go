@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // problems are all the reasons why a cluster refuses a server.

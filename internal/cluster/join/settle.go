@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/localstore"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
 )
 
 // undo ends an attempt that failed. active says that the server has become a member nevertheless. If it has not,

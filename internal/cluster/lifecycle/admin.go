@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/cluster/recovery"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // raftRemovalTimeout limits RemoveRaftNode.

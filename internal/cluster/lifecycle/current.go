@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Current delegates to the database in use, so that services are unaffected when it is replaced. Calls in flight on a

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 	"incusd/internal/trust"

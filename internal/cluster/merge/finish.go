@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

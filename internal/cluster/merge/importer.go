@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
 	"incusd/internal/localstore"
-	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/entities"
 )
 

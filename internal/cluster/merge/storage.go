@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"

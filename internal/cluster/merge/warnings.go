@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/aclrule"
 	"incusd/internal/state"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config"
 	"incusd/internal/host/firewall"
 	"incusd/internal/host/wireguard"

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/wireguard"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

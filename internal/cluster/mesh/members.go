@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/wireguard"
 	"incusd/internal/peer"
 	"incusd/internal/state"

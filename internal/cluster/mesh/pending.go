@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/wireguard"
 	"incusd/internal/state"
 )

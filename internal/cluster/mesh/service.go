@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/wireguard"
 	"incusd/internal/localstore"
-	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/resolve"
 	"incusd/internal/state"

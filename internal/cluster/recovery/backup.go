@@ -16,8 +16,8 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

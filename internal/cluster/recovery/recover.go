@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/failpoint"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/failpoint"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"

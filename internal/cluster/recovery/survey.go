@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/trust"
-	"incusd/internal/wait"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/host/hooks"
 	"incusd/internal/peer"
 	"incusd/internal/state"

@@ -18,8 +18,8 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/durable"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
 	"incusd/internal/host/deb"
 	"incusd/internal/state"
 )

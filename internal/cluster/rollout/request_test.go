@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/hooks"
-	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"

@@ -12,9 +12,9 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/durable"
 	"incusd/internal/config/schedule"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
 	"incusd/internal/state"
 )
 

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/endorsement"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
+	"incusd/internal/shared/endorsement"
 	"incusd/internal/trust"
 )
 

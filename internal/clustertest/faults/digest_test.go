@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // aboutStates runs the doctor, and returns its findings and notes about the members' state.

@@ -15,11 +15,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/raftstore"
 	"incusd/internal/testenv/seeds"
-	"incusd/internal/wait"
 )
 
 // TestClusterRecoversFromOverlappingFaults starts a seed's faults at random times, while clients write. After the last has ended,

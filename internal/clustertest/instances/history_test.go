@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/clustertest/fixture"
-	"incusd/internal/collect"
 )
 
 func TestUsageHistoryFollowsTheInstanceAndNotItsName(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/clustertest/fixture"
-	"incusd/internal/collect"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
 	"incusd/internal/testenv/poll"

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/cluster/rollout"
 	"incusd/internal/clustertest"
 	"incusd/internal/clustertest/fixture"
@@ -22,7 +23,6 @@ import (
 	"incusd/internal/host/hooks"
 	"incusd/internal/state"
 	"incusd/internal/testenv/poll"
-	"incusd/internal/wait"
 )
 
 const (

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/raftstore"
 	"incusd/internal/testenv/poll"
 	"incusd/internal/testenv/seeds"
-	"incusd/internal/wait"
 )
 
 // TestRolloutsSurviveFaults runs a reboot or an upgrade, with kills, power cuts and partitions at the beginning or the end of its

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // File is the name of the file in an image's metadata and in a root volume.

@@ -6,7 +6,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/config/keys"
-	"incusd/spelling"
+	"incusd/internal/shared/spelling"
 )
 
 // unknownKeyHint suggests the key of a table that a user may have meant: one that ends or begins with the name, or one with

@@ -14,7 +14,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config/keys"
 	"incusd/internal/config/schedule"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // The types in this file have the error texts of Incus, where it has one.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // clocks compares the members' clocks. Whether a member is online does not depend on them, but the expiry of tokens

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Diagnose returns the findings, the most severe first.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Comparable returns the members whose state can be compared without waiting, because they have just committed a change. It returns

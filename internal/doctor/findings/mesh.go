@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // meshOverhead is the size of the IPv6, UDP and WireGuard headers around a packet of the mesh.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/pathmtu"
+	"incusd/internal/shared/pathmtu"
 )
 
 // findNarrowLinks finds the links that drop large packets. Both of their members run and have answered, so the other checks

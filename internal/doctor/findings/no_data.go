@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // maxRecords bounds the instances and volumes that one finding names.

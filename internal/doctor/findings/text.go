@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 func names(members []Member) []string {

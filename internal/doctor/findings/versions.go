@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/buildinfo"
+	"incusd/internal/shared/buildinfo"
 )
 
 func (d *diagnosis) versions() {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A ring is the part of a file that covers one period.

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/hardware"
-	"incusd/internal/wait"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
-	"incusd/internal/wait"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 )
 
 // SeedFile copies the regular file name of a root file system to the relative path target in a volume, with its owner and its

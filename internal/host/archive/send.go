@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const (

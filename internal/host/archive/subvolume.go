@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/fsmagic"
+	"incusd/internal/base/fsmagic"
 )
 
 // SubvolumeAttribute is the extended attribute that stands for a nested btrfs subvolume in a tar, in a stream, and on file

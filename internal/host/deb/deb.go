@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"incusd/internal/compression"
-	"incusd/internal/wait"
+	"incusd/internal/base/compression"
+	"incusd/internal/base/wait"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/linkcache"
 )
 

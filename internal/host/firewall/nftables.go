@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // maxSetSize bounds the memory and time that block lists take. A match against a larger set is not understood.

@@ -14,8 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/bounded"
 	"incusd/internal/host/nfnetlink"
+	"incusd/internal/shared/bounded"
 )
 
 // read returns the tables of nftables and of iptables-legacy. The kernel applies both.

@@ -17,7 +17,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Read describes this host. It takes some milliseconds.

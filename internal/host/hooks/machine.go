@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"incusd/buildinfo"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/host/bootid"
+	"incusd/internal/shared/buildinfo"
 )
 
 // A Machine describes a host and its daemon.

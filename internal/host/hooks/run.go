@@ -13,9 +13,9 @@ import (
 	"time"
 	"unicode"
 
-	"incusd/bounded"
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
+	"incusd/internal/shared/bounded"
 )
 
 // A Run is one execution of a hook.

@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/aclrule"
 )
 

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
+	"incusd/internal/shared/bounded"
 )
 
 // ErrNoBridgeNetfilter is the cause of an error if the kernel cannot pass the traffic within a bridge to the inet hooks.

@@ -19,9 +19,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/config/aclrule"
-	"incusd/internal/wait"
 )
 
 const (

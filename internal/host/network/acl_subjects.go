@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/aclrule"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A Confined host has at most one DHCP lease: its NIC passes only requests with its own hardware address, and dnsmasq identifies

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 
 	"golang.org/x/sys/unix"
 )

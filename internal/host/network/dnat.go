@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A DNAT redirects connections for a listen address to a target. It serves other hosts, containers and this host.

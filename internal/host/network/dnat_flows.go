@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // dropStaleFlows deletes the conntrack entries that a change of DNAT rules has outdated. Rules see only the first packet

@@ -12,8 +12,8 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
+	"incusd/internal/shared/bounded"
 )
 
 // startServer starts the DHCP and DNS server of a bridge that has addresses. A server that already runs with the same

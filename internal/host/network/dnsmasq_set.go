@@ -3,7 +3,7 @@ package network
 import (
 	"sync"
 
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 )
 
 // servers holds the running dnsmasq supervisors by network ID. The zero value is empty.

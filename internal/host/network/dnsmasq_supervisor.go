@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/bounded"
-	"incusd/internal/durable"
-	"incusd/internal/wait"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
+	"incusd/internal/shared/bounded"
 )
 
 const (

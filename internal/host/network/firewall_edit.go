@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/nfnetlink"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/host/nfnetlink"
-	"incusd/internal/wait"
 )
 
 const (

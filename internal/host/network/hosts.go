@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // hostsDir holds one dnsmasq host file per container NIC on a bridge. dnsmasq reloads all of them on SIGHUP, without a

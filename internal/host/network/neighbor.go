@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // resolveTimeout is how long a neighbor may take to answer.

@@ -14,8 +14,8 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/linkcache"
-	"incusd/internal/lock"
 )
 
 // A Network is the desired state of a managed network on this host.

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"incusd/internal/collect"
-	"incusd/internal/durable"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
 
 	"github.com/vishvananda/netlink"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // Settings are the properties of a NIC that can change while it is attached. They apply to the host end, so only

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // Each NIC on an overlay has one file in leasesDir and one in namesDir, on every member. dnsmasq notices new files through

@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // The gateway's addresses exist on every member, so a remote container's reply to them stays on its own member. The host

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 
 	"github.com/vishvananda/netlink"
 )

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/hostaddr"
+	"incusd/internal/shared/hostaddr"
 )
 
 // An underlay is the path between this member and the others.

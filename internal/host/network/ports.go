@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // portsFile lists the interfaces that this daemon has added to a bridge, to distinguish them from those added by

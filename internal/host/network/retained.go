@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // retainedDir, in the directory of a network, has a file CONTAINER_MAC for each Retained. It contains the Host.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // staticNamesDir has a file in the format of /etc/hosts for each NIC on an ordinary bridge that sends no DHCP requests. dnsmasq

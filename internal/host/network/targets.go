@@ -14,7 +14,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // On an ordinary bridge, the target address of a forward belongs to the DHCP client that had it when it became a target. No other

@@ -21,9 +21,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/network"
-	"incusd/internal/lock"
-	"incusd/internal/wait"
 )
 
 // stepTimeout bounds the start, the repair and the removal of one device.

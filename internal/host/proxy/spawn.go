@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/host/proxy/relay"
+	"incusd/internal/shared/bounded"
 )
 
 // nobody is the user and group of a relay whose credentials do not matter to its target.

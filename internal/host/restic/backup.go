@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // errParent ends an attempt whose parent is gone or damaged.

@@ -28,8 +28,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
+	"incusd/internal/shared/bounded"
 )
 
 // MinVersion is the first release of restic with distinct exit codes for a missing repository, a lock and a wrong password.

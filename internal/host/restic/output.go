@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // Limits of what is kept of restic's output.

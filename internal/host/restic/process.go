@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 )
 
 const (

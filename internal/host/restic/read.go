@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/shared/bounded"
 )
 
 // maxChildren is the largest number of entries that List returns.

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
+	"incusd/internal/shared/bounded"
 )
 
 // Restore fills a directory, which may already contain empty directories, and gives it the owner, mode, time and attributes of

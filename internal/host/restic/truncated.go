@@ -3,7 +3,7 @@ package restic
 import (
 	"context"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // The tags with the numbers of regular files and of symbolic links that a backup has found in its source. restic's own summary

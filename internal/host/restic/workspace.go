@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // A workspace is the directory with restic's cache, and with a temporary directory for each process. It usually shares the disk

@@ -18,10 +18,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
-	"incusd/internal/wait"
 )
 
 // An application container is started in two steps. LXC runs this program in it, as inside.StartApplication, which reports to the

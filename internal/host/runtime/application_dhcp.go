@@ -21,8 +21,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
-	"incusd/internal/wait"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 )
 
 // DHCPCommand is the first argument with which this program runs RunDHCPClient.

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
-	"incusd/internal/wait"
 )
 
 // All output of an application container goes into one pipe: the program writes to it, and LXC copies the console to it. The

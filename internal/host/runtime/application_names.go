@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // nameFiles are the files in /etc that an application container gets from the host.

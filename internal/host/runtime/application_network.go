@@ -16,8 +16,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"incusd/internal/base/durable"
 	"incusd/internal/config/application"
-	"incusd/internal/durable"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // openBlockDevice returns a detached mount of the file system on the block device that source refers to.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A part is a resource that can be attached to and detached from a running container.

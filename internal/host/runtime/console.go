@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/host/pidfd"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
-	"incusd/internal/wait"
 
 	"golang.org/x/sys/unix"
 )

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // cpuBalancer assigns the host's CPUs to containers.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // A Node is a character or block device file.

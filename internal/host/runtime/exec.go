@@ -18,11 +18,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/pidfd"
 	"incusd/internal/host/runtime/inside"
-	"incusd/internal/wait"
+	"incusd/internal/shared/bounded"
 )
 
 const (

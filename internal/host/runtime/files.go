@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/host/runtime/inside"
-	"incusd/internal/lock"
 
 	"github.com/pkg/sftp"
 	"golang.org/x/sys/unix"

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"syscall"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // The packets and values of SFTP version 3 that a syncLayer uses. A packet is a length and a type, followed by the request's ID

@@ -13,7 +13,7 @@ import (
 	"github.com/pkg/sftp"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // failingFileSystem mounts an ext4 whose disk fails after about 8 MiB of data.

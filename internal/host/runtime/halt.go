@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/config/application"
-	"incusd/internal/wait"
 )
 
 const (

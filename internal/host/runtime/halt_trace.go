@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // Two kinds of programs remove their handler when they get the stop signal. One continues to shut down. The other has finished, and

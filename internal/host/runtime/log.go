@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // End describes how a container exited. The zero value means a normal halt.

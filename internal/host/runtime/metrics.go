@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Metric is a number about a running container, with the protocol's name behind "incus_". Labels are pairs of names and

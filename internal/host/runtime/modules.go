@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // Modules is a comma-separated list of kernel modules that the host loads for a container.

@@ -5,7 +5,7 @@ import (
 	"io/fs"
 	"os"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Names lists the containers that have been started here, and were not removed since.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/host/pidfd"
 
 	"golang.org/x/sys/unix"

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/testenv/powerloss"
 )
 

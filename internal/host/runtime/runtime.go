@@ -31,12 +31,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/runtime/consolelog"
 	"incusd/internal/host/runtime/inside"
-	"incusd/internal/lock"
-	"incusd/internal/wait"
+	"incusd/internal/shared/bounded"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 
 	"golang.org/x/sys/unix"
 )

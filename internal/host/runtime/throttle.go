@@ -16,7 +16,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // Rates are a container's I/O limits on one disk, per second; 0 means no limit.

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // errPreempted ends a scrub that was in the way of a deletion.

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/archive"
 )
 

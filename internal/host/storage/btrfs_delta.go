@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/storage/delta"
 	"incusd/internal/host/storage/link"

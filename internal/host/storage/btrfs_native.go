@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/durable"
-	"incusd/yamltext"
+	"incusd/internal/base/durable"
+	"incusd/internal/shared/yamltext"
 )
 
 // btrfsHeaderEntry lists the subvolumes of each state, since each has a stream of its own.

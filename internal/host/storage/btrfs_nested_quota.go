@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // The qgroup of a subvolume does not cover the subvolumes nested in it. A parent qgroup would, but each snapshot of one of its

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // btrfsDriver keeps a pool in a loop file, on a block device, or in a subvolume of an existing btrfs. The pool's root has

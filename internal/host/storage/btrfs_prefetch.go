@@ -6,7 +6,7 @@ import (
 	"os"
 	"sync/atomic"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 
 	"golang.org/x/sys/unix"
 )

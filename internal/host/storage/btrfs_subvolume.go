@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/host/archive"
 )
 

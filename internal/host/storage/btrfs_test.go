@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 func TestVolumeIsDeletedWithItsNestedSubvolumes(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // Snapshots, copies, backups and transfers all fix the content of their volumes in the same steps: plan, passes over the volumes

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/storage/delta"
-	"incusd/internal/wait"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A capturedGroup is a root volume and a custom volume in the pool of a test, and a custom volume in a dir pool.

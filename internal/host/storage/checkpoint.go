@@ -14,8 +14,8 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/durable"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
 )
 
 // A checkpoint is the state of a volume at one round of a chain of transfers. The receiver has it as a snapshot that no listing

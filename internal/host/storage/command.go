@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // stallTimeout limits the time for which a tool may refuse to take more of its input, or to exit after the end of it.

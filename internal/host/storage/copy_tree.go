@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/storage/delta"
 )
 

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // dirDriver keeps a pool in a directory, which has the pool's marker. Volumes are subdirectories without quotas.

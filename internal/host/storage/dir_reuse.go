@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // ReusesFiles reports whether CloneVolume honors Volume.Supersedes in a pool.

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 var restoreTar = flag.String("restore-tar", "", "the root file system for BenchmarkDirRestore, as a tar file")

@@ -6,8 +6,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/storage/delta"
 )
 

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/durable"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
 )
 
 // directoryVolumes is the common part of the dir and btrfs drivers, whose volumes are directories below the pool's root. A

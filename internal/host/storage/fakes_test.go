@@ -18,7 +18,7 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/testenv/poll"
 )
 

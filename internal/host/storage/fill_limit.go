@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // ErrSizeExceeded is the detail of the error for content that does not fit into the size of its volume; see FillLimit.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/archive"
 )
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/wait"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 )
 
 const (

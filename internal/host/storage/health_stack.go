@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 const (

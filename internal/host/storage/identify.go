@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // recoverHint is the next step when the source of a new pool already holds one.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // CloneVolume takes a thin snapshot where it can, and copies otherwise; the driver is therefore no Snapshotter. A thin

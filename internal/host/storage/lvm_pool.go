@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // lvmDriver keeps a pool in a volume group, which it creates in a loop file or on a block device unless the source names

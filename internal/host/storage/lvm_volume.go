@@ -9,7 +9,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 )
 
 // logicalPrefix begins the names of the logical volumes in one of volumeDirs.

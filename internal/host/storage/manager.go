@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
-	"incusd/internal/lock"
+	"incusd/internal/base/durable/reserve"
+	"incusd/internal/base/lock"
 )
 
 // Config configures a Manager.

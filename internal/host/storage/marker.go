@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // markerFile identifies the pool that owns a directory or file system. It is on the pool's own disk, so the empty mount

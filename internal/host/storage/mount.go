@@ -10,8 +10,8 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // mountedAt returns the source of the topmost mount at path.

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // An optimized archive of Incus has the send streams of btrfs or ZFS in place of files: one for each snapshot, oldest first,

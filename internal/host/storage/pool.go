@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Pool is the desired state of a storage pool on this host.

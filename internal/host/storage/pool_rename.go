@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/durable"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
 )
 
 // AdoptedOwner returns the Owner under which a pool with any ID has the marker of p.

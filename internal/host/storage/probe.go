@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // ReadVolume calls read with the directory of a volume or snapshot or, if that is a block volume, with its device or image

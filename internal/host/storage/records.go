@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A pool stores a JSON record about itself and about each volume, in a directory that only root can read. The records are

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A roundMark records the latest round that a sender has sent in a chain. It is stored among the records of the pool, and then in the

@@ -4,8 +4,8 @@ import (
 	"context"
 	"os"
 
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // Guard returns the guard for writing bulk data to a pool, which the caller must close. ctx must last as long as the guard.

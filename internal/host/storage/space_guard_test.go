@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // A block device has a page cache of its own, which a sync of its pool does not write. Each write starts with room for a part of

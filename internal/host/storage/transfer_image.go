@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage/delta"
-	"incusd/internal/lock"
 )
 
 // Between btrfs pools that have both unpacked a container's image, the first state of the container is sent as its difference

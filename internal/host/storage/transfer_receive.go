@@ -12,9 +12,9 @@ import (
 	"unicode"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/storage/delta"
 	"incusd/internal/host/storage/link"

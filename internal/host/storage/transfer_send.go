@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/storage/delta"
 	"incusd/internal/host/storage/link"
 )

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // Rounds that repeat must not make a container depend on their receiver. The last pass over a volume that is read in place

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/storage/compare"
 	"incusd/internal/host/storage/link"
 )

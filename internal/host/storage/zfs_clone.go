@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // imageSnapshot is the ZFS snapshot of an image volume from which it is cloned.

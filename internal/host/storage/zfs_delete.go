@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A dataset cannot be destroyed while it has clones. A deleted volume is therefore renamed, and

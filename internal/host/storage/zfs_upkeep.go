@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 func (d *zfsDriver) DiskState(kernel kernelFiles, p Pool) (active bool, stopped string) {

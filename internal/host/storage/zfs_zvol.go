@@ -7,7 +7,7 @@ import (
 	"time"
 	"unsafe"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 
 	"golang.org/x/sys/unix"
 )

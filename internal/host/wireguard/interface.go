@@ -25,8 +25,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/host/network"
+	"incusd/internal/shared/bounded"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // Match reports whether obj satisfies the filter. obj is a struct of the protocol or a pointer to one. Match fails with

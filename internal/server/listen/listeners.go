@@ -14,7 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
 	"incusd/internal/resolve"

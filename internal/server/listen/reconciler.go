@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/config"
 	"incusd/internal/controller"
 	"incusd/internal/resolve"
-	"incusd/internal/wait"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // maxNotices is how many texts of one key an operation shows.

@@ -15,8 +15,8 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/config"
-	"incusd/internal/wait"
 )
 
 // QueueLength is how many events may wait for one webhook on a member. Beyond it, the oldest is dropped.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // Timeout is the time after the end of the last fault within which every member must accept a write.

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/config/support"
 	"incusd/internal/controller"
 	"incusd/internal/host/network"
-	"incusd/internal/lock"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )

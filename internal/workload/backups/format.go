@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/restic"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
 )

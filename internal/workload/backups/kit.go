@@ -6,8 +6,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/controller"
+	"incusd/internal/shared/recoverykit"
 	"incusd/internal/state"
-	"incusd/recoverykit"
 )
 
 // ConfirmKit records that the recovery kit is stored outside the cluster. text is the stored copy, which must have the

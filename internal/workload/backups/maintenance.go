@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/restic"
 	"incusd/internal/peer"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // maxLockSkew is how far the clocks of the hosts may differ during a prune. restic renews its lock every 5 minutes, and takes one for

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // rereadInterval is the time after which a backup reads all files again. It bounds the harm of a change that has left no trace in

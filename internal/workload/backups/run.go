@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/schema"
 	"incusd/internal/controller"
 	"incusd/internal/controller/warnings"

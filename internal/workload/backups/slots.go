@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/lock"
-	"incusd/internal/wait"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 )
 
 const (

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/restic"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

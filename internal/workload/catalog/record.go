@@ -7,9 +7,9 @@ import (
 	"maps"
 	"time"
 
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/storage"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // parallelism is how many commands of an import are in flight, so that the store can batch them.

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 

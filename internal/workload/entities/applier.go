@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 )

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // cleanupTimeout limits the wait for the removal of a former cluster's entities while a removal keeps failing.

@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"

@@ -1,7 +1,7 @@
 package entities
 
 import (
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 )

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/failpoint"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/failpoint"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/overlay"
 )

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

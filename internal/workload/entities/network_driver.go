@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/localstore"
 	"incusd/internal/state"

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/localstore"
 	"incusd/internal/state"
 )

@@ -6,7 +6,7 @@ import (
 	"errors"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/state"

@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
-	"incusd/internal/wait"
 )
 
 const (

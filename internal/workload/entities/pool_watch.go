@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Work on a host waits in queues. There is one queue for each storage pool, with the volumes on it, and one for each

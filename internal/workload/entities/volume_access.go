@@ -3,9 +3,9 @@ package entities
 import (
 	"context"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage"
 	"incusd/internal/localstore"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

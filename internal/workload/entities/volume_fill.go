@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )

@@ -10,10 +10,10 @@ import (
 	"incusd/internal/peer"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
 	"incusd/internal/workload/placement"

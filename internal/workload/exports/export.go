@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/compression"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/compression"
 	"incusd/internal/config"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/host/archive"
 	"incusd/internal/state"
 )

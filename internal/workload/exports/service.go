@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"

@@ -6,8 +6,8 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/workload/exports/format"
 )
 

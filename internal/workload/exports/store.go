@@ -18,10 +18,10 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
 )
 
 // A stored backup is a record in the Store's directory, and an archive beside it or in a custom volume. The record is named

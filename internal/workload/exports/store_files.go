@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/durable/reserve"
 )
 
 // cleanupTimeout bounds the deletion of an archive.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 )
 
 // fakeVolumes has one volume, whose ID is its directory.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
-	"incusd/internal/wait"
 	"incusd/internal/workload/guard"
 )
 

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 // claims is the content of the holder's file.

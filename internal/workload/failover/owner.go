@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
 	"incusd/internal/workload/guard"

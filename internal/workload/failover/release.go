@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/guard"
 )
 

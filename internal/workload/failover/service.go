@@ -11,12 +11,12 @@ import (
 
 	"incusd/internal/peer"
 
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
 	"incusd/internal/resolve"
 	"incusd/internal/state"
 	"incusd/internal/state/lease"
-	"incusd/internal/wait"
 	"incusd/internal/workload/guard"
 )
 

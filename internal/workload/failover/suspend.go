@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"incusd/internal/base/durable"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
 	"incusd/internal/state"
 )
 

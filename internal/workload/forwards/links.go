@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/network"
 )
 

@@ -16,9 +16,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
 	"incusd/internal/controller"
-	"incusd/internal/durable"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
 )

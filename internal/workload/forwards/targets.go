@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/resolve"
 	"incusd/internal/state/lease"
-	"incusd/internal/wait"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/peer"
 	"incusd/internal/resolve"
 	"incusd/internal/state"

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/state/lease"
 )
 

@@ -25,9 +25,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/listen"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

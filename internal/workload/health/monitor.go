@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Containers gives access to the containers of this member, by instance ID.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"incusd/internal/allowance"
-	"incusd/internal/collect"
+	"incusd/internal/base/allowance"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 )

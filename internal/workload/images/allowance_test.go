@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 	"incusd/internal/testenv/registry"
 )
 

@@ -13,7 +13,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 // Backups reads images from backup repositories; *backups.Service implements it.

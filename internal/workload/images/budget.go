@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"incusd/api"
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
-	"incusd/internal/wait"
 )
 
 const (

@@ -11,9 +11,9 @@ import (
 	"os"
 
 	"incusd/api"
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
+	"incusd/internal/base/wait"
 	"incusd/internal/peer"
-	"incusd/internal/wait"
 )
 
 // An Export holds the open files of an image for download. The receiver verifies them against the fingerprint.

@@ -14,11 +14,11 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/durable"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // Each image is a directory named by its fingerprint. It contains the file "image", or the files "metadata" and

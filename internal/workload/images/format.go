@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"incusd/api"
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
 )
 
 // unsquashfs reads the one format of images that is not a stream.

@@ -10,8 +10,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/simplestreams"
 	"incusd/internal/workload/egress"
-	"incusd/simplestreams"
 )
 
 // Anyone who may add an image can name the server that this daemon fetches it from. The daemon can reach more than the

@@ -10,9 +10,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/images/oci"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

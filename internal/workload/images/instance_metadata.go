@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/durable"
-	"incusd/yamltext"
+	"incusd/internal/base/durable"
+	"incusd/internal/shared/yamltext"
 )
 
 // TemplatesDir is where the templates of an instance lie, in its directory.

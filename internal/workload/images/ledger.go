@@ -8,8 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"incusd/internal/collect"
-	"incusd/internal/durable"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/durable"
 	"incusd/internal/raftstore"
 )
 

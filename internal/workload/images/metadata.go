@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
+	"incusd/internal/shared/yamltext"
 	"incusd/internal/workload/images/oci"
-	"incusd/yamltext"
 )
 
 const (

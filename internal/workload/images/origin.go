@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images/oci"

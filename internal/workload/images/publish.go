@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/compression"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/compression"
 	"incusd/internal/config"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/yamltext"
 	"incusd/internal/state"
-	"incusd/yamltext"
 )
 
 // compressionKey says how new images are compressed.

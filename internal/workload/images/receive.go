@@ -13,8 +13,8 @@ import (
 	"path/filepath"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
-	"incusd/internal/wait"
 )
 
 // Receive writes an image that arrives to the disk. contentType says whether it has one file, or two in a form. Receive

@@ -14,9 +14,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/lock"
 	"incusd/internal/config"
-	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images/oci"

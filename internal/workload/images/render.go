@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // RenderFlag is the argument with which this program must call RenderMain.

@@ -13,9 +13,9 @@ import (
 	"incusd/internal/peer"
 
 	"incusd/api"
+	"incusd/internal/base/durable/reserve"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
-	"incusd/internal/durable/reserve"
-	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images/oci"

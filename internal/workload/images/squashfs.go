@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
+	"incusd/internal/shared/bounded"
 )
 
 // squashMemory is about what unsquashfs takes with the options of withSmallQueues, in bytes. Its default is 512 MiB.

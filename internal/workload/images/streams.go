@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/allowance"
-	"incusd/internal/lock"
+	"incusd/internal/base/allowance"
+	"incusd/internal/base/lock"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/simplestreams"
 	"incusd/internal/state"
-	"incusd/simplestreams"
 )
 
 const (

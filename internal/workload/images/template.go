@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
-	"incusd/internal/wait"
 )
 
 // extract unpacks the files of an image into a directory: its rootfs, metadata.yaml, templates and config.json.

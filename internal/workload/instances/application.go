@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/network"
 	"incusd/internal/host/runtime"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/rootdiff"
 	"incusd/internal/workload/instances/spec"

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

@@ -12,12 +12,12 @@ import (
 	"incusd/internal/peer"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/host/proxy"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/images"

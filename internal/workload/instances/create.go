@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/application"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/storage"

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/archive"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/host/runtime"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )

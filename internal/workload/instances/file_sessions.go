@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 )
 
 // sessionGrace is how long a clone waits for file sessions to end. A client's last one may outlive its command.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // defaultShutdownTimeout is how long a stop that is not planned waits while boot.host_shutdown_timeout is unset.

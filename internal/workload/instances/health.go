@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/config/application"
 	"incusd/internal/host/runtime"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 	"incusd/internal/workload/health"
 )

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/health"
 )

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/lock"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/lock"
 	"incusd/internal/state"
 )
 

@@ -2,7 +2,7 @@ package instances
 
 import (
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 

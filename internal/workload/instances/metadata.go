@@ -5,7 +5,7 @@ import (
 	"os"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 	"incusd/internal/state"
 	"incusd/internal/workload/images"
 )

@@ -9,7 +9,7 @@ import (
 	"maps"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/network"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"

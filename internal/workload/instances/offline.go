@@ -11,9 +11,9 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // A runner is offline while the store cannot serve it: without a quorum, on a fenced or removed server, or when proposals

@@ -10,10 +10,10 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/runtime"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"incusd/api"
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 )
 
 // An export, or a copy that another server receives, lasts for as long as its receiver likes. So that no client can keep a

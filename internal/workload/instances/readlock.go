@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )

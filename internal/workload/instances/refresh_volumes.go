@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/transferconn"

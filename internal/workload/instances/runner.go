@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/config/application"
 	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
-	"incusd/internal/wait"
 )
 
 // A runner performs all operations on one instance of this member.

@@ -3,8 +3,8 @@ package instances
 import (
 	"sync/atomic"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
-	"incusd/internal/lock"
 	"incusd/internal/server/operations"
 	"incusd/internal/workload/health"
 	"incusd/internal/workload/moves"

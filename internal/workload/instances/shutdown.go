@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/instances/idmap"
 	"incusd/internal/workload/instances/spec"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 	"incusd/internal/state"
 )
 

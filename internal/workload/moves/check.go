@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"

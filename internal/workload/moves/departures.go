@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 )
 
 // Departures has the durable marks of the moves that this member has allowed to switch. After a restart, the local view may lack

@@ -9,9 +9,9 @@ import (
 	"incusd/internal/workload/replication"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

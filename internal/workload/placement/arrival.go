@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )

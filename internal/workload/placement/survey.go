@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/peer"
 	"incusd/internal/state"
 )

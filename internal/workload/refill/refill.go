@@ -15,9 +15,9 @@ import (
 	"sync/atomic"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/snapshots"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // The versions of the dialogue, including the transfer on the data socket.

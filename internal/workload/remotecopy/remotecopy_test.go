@@ -15,8 +15,8 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/wait"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 )
 
 const someID = "6c1d2f3e-0000-4000-8000-000000000001"

@@ -20,7 +20,7 @@ import (
 	"net"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/state"

@@ -15,9 +15,9 @@ import (
 	"github.com/coder/websocket"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/allowance"
-	"incusd/internal/wait"
+	"incusd/internal/base/allowance"
+	"incusd/internal/base/wait"
+	"incusd/internal/shared/bounded"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"

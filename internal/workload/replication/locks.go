@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 	"incusd/internal/state"
 )
 

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
 	"incusd/internal/host/storage/link"
 	"incusd/internal/peer"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 )
 
 // ReadinessEndpoint asks a member for the result of Service.Obstacle.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 const (

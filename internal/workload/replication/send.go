@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/storage"
 	"incusd/internal/peer"
 	"incusd/internal/state"
-	"incusd/internal/wait"
 	"incusd/internal/workload/transferconn"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 	"incusd/internal/peer"
 	"incusd/internal/workload/entities"
 

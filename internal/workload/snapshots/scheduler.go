@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/config/schedule"
 	"incusd/internal/controller"
 	"incusd/internal/controller/warnings"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/controller/controllertest"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

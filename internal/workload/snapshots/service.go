@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 )
 
 // cleanupTimeout bounds each step of the background loop, and the cleanup after a request whose context may have ended.

@@ -3,8 +3,8 @@ package volumes
 import (
 	"context"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 )
 

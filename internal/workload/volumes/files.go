@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/runtime"
-	"incusd/internal/lock"
 )
 
 const filesPurpose = "file transfer"

@@ -3,7 +3,7 @@ package volumes
 import (
 	"context"
 
-	"incusd/internal/lock"
+	"incusd/internal/base/lock"
 )
 
 // PauseWrites waits for the writes of file sessions to a volume that no container uses, and delays further ones until resume is

@@ -8,10 +8,10 @@ import (
 	"incusd/internal/peer"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"

@@ -5,8 +5,8 @@ import (
 	"maps"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/storage"
-	"incusd/internal/lock"
 	"incusd/internal/state"
 	"incusd/internal/workload/snapshots"
 )

@@ -19,7 +19,7 @@ func Package(dir, bin, version string) (string, error) {
 		if [ -n "$VERSION" ]; then
 			mkdir -p "$DIST/$VERSION"; ln -sf "$BIN/incus" "$DIST/$VERSION/"; BIN=$DIST/$VERSION
 			CGO_ENABLED=0 go build -trimpath -gcflags=all=-dwarf=false -buildvcs=false \
-				-ldflags "-s -w -X incusd/buildinfo.version=$VERSION" -o "$BIN/" ./cmd/incusd
+				-ldflags "-s -w -X incusd/internal/shared/buildinfo.version=$VERSION" -o "$BIN/" ./cmd/incusd
 		fi
 		VERSION=$("$BIN/incusd" --version | sed -n 's/^Build: //p') scripts/package`
 	var messages bytes.Buffer

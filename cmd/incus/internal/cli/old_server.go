@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/buildinfo"
+	"incusd/internal/shared/buildinfo"
 )
 
 // buildCheckTimeout bounds the requests in explainOldServer, which only refine an existing error.

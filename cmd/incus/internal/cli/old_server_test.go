@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clitest"
+	"incusd/internal/shared/buildinfo"
 )
 
 func TestCommandThatNeedsANewerServerSaysSo(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
-	"incusd/hostaddr"
+	"incusd/internal/shared/hostaddr"
 )
 
 // System is the process environment that commands depend on. Tests substitute its fields.

@@ -13,7 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"incusd/api"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // A Config is the content of config.yml.

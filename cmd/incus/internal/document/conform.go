@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // These keep the error about a large document short.

@@ -8,7 +8,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // A Document is a parsed YAML document with line information.

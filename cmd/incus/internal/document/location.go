@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"incusd/spelling"
+	"incusd/internal/shared/spelling"
 )
 
 // A location is the position of a value: under a key of its parent, or in a list there.

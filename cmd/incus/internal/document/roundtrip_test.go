@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"incusd/api"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // This is incus config show | incus config edit.

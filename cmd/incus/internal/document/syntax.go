@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // explain turns a syntax error into one with the exact line and a fix. The YAML library reports the line where the

@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bearertoken"
-	"incusd/bounded"
+	"incusd/internal/shared/bearertoken"
+	"incusd/internal/shared/bounded"
 )
 
 // LinkLifetime is how long the link is valid.

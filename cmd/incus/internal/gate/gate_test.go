@@ -19,7 +19,7 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"incusd/bearertoken"
+	"incusd/internal/shared/bearertoken"
 )
 
 // forwarded is the status of every response of the server behind the gate.

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/recoverykit"
+	"incusd/internal/shared/recoverykit"
 )
 
 // ReadEnv reads an env file, or stdin for "-". Any part of the connection may be empty, and all are if path is.

@@ -14,7 +14,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/device"
-	"incusd/spelling"
+	"incusd/internal/shared/spelling"
 )
 
 // A validator collects all problems that would prevent applying a preseed, before anything is changed. It fetches only

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"unicode"
 
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // Kinds of output.

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"incusd/internal/durable/reserve"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/restic"
 )
 

@@ -19,7 +19,7 @@ import (
 	"strings"
 	"syscall"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 
 	"golang.org/x/sys/unix"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/fsmagic"
+	"incusd/internal/base/fsmagic"
 )
 
 // maxDepth bounds the levels of directories, each of which takes a file descriptor.

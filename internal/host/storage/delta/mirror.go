@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/collect"
-	"incusd/internal/fsmagic"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/fsmagic"
 	"incusd/internal/host/archive"
 )
 

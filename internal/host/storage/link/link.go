@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // A plain archive has the settings of an instance twice: in its index, and in its ConfigFile. Incus imports those of the

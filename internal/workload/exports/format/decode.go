@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // decode parses the YAML file with this name in an archive.

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/host/archive"
+	"incusd/internal/shared/bounded"
 )
 
 // The keys in which Incus records the ID map of the files on its disk. This daemon uses idmapped mounts, and never shifts

@@ -12,10 +12,10 @@ import (
 	"path/filepath"
 
 	"incusd/api"
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
-	"incusd/internal/wait"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 const (

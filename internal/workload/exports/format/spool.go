@@ -7,7 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // spoolMemory is the size of a spool's buffer, in bytes. It holds an index and a ConfigFile, so an archive that can be

@@ -14,8 +14,8 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/config/application"
-	"incusd/internal/durable/reserve"
 	"incusd/internal/host/archive"
 )
 

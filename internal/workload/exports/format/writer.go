@@ -10,7 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/archive"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // A Writer writes an uncompressed archive.

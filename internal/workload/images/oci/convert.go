@@ -17,11 +17,11 @@ import (
 	"github.com/moby/sys/user"
 
 	"incusd/api"
-	"incusd/internal/collect"
-	"incusd/internal/compression"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/compression"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // Properties of a converted image.

@@ -20,9 +20,9 @@ import (
 	"github.com/opencontainers/umoci/oci/layer"
 
 	"incusd/api"
-	"incusd/internal/compression"
+	"incusd/internal/base/compression"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
-	"incusd/internal/wait"
 )
 
 const (

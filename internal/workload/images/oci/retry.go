@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/wait"
+	"incusd/internal/base/wait"
 )
 
 const (

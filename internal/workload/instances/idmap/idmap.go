@@ -15,9 +15,9 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/runtime"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

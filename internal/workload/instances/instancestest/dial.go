@@ -7,7 +7,7 @@ import (
 	"net/netip"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/host/runtime"
 )
 

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/runtime"

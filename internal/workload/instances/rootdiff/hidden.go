@@ -11,9 +11,9 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
+	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
-	"incusd/internal/wait"
 )
 
 // A Hidden is a file of the next image that a disk would hide.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/application"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"

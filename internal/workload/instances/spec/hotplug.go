@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"time"
 
+	"incusd/internal/base/wait"
 	"incusd/internal/host/runtime"
-	"incusd/internal/wait"
 )
 
 // hotplugInterval is how often the sources of optional devices are checked.

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/bounded"
 	"incusd/internal/host/network"
 	"incusd/internal/host/runtime"
+	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
 )
 

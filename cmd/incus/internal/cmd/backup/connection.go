@@ -19,7 +19,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/kit"
-	"incusd/recoverykit"
+	"incusd/internal/shared/recoverykit"
 )
 
 // These are details of the server's errors about opening a repository.

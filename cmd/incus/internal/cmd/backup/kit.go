@@ -11,7 +11,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/kit"
-	"incusd/recoverykit"
+	"incusd/internal/shared/recoverykit"
 )
 
 func kitCommand(r *repoResource) *cobra.Command {

@@ -18,7 +18,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/preseed"
-	"incusd/hostaddr"
+	"incusd/internal/shared/hostaddr"
 )
 
 // formFlags are the flags of "incus cluster form".

@@ -14,7 +14,7 @@ import (
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/yamltext"
+	"incusd/internal/shared/yamltext"
 )
 
 // imageMetadata is the content of metadata.yaml.

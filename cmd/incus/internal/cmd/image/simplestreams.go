@@ -15,7 +15,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/conf"
-	"incusd/simplestreams"
+	"incusd/internal/shared/simplestreams"
 )
 
 // An imageServer is a simplestreams remote or an OCI registry.

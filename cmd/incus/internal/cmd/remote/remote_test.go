@@ -29,7 +29,7 @@ import (
 	"incusd/cmd/incus/internal/clitest"
 	"incusd/cmd/incus/internal/cmd/remote"
 	"incusd/cmd/incus/internal/conf"
-	"incusd/endorsement"
+	"incusd/internal/shared/endorsement"
 )
 
 func TestRemoteIsAddedByAToken(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clitest"
 	"incusd/cmd/incus/internal/cmd/root"
+	"incusd/internal/shared/buildinfo"
 )
 
 func TestOutputMatchesIncus(t *testing.T) {

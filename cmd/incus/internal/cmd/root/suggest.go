@@ -12,7 +12,7 @@ import (
 	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/internal/help"
-	"incusd/spelling"
+	"incusd/internal/shared/spelling"
 )
 
 // equivalents has the commands for the words that users know from LXD, Docker and Proxmox. A hint replaces INSTANCE with the

@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"incusd/api"
-	"incusd/buildinfo"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/buildinfo"
 )
 
 // NewCommand returns "incus version".

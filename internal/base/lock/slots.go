@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // Slots limits the number of concurrent jobs, and shares the slots among their owners, such as projects. An owner has no more

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Mode is the kind of a lock.

@@ -16,8 +16,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/klauspost/pgzip"
 
-	"incusd/internal/allowance"
-	"incusd/internal/collect"
+	"incusd/internal/base/allowance"
+	"incusd/internal/base/collect"
 )
 
 // HeadLength is how many bytes of a file determine its format.

@@ -15,7 +15,7 @@ import (
 	"syscall"
 
 	"incusd/api"
-	"incusd/internal/durable"
+	"incusd/internal/base/durable"
 )
 
 const (

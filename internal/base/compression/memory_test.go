@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"incusd/api"
-	"incusd/internal/allowance"
+	"incusd/internal/base/allowance"
 )
 
 func TestDecompressorTakesItsWindowFromTheAllowance(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Map has values by ID, behind a mutex. The zero value is empty and ready to use.

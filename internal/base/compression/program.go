@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/bounded"
+	"incusd/internal/shared/bounded"
 )
 
 // A Program is an external program, with the Debian package that has it.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"incusd/internal/fsmagic"
+	"incusd/internal/base/fsmagic"
 )
 
 // Space describes a file system at one moment.

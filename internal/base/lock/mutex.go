@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"incusd/internal/collect"
+	"incusd/internal/base/collect"
 )
 
 // A Mutex is a set of locks by key. It keeps no memory for a key that is not in use. The zero value is ready to use.
