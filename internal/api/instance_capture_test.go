@@ -31,7 +31,7 @@ func TestOpenCaptureOutlivesItsInstance(t *testing.T) {
 	b, id, _ := withAttachedVolume(t)
 	b.through("PUT", "/1.0/instances/c1/state", `{"action":"start"}`)
 	b.machine.FailOn(func(action, _ string) error {
-		if now, _ := b.machine.State(id); action == "capture" && !now.Held {
+		if now, _ := b.machine.State(id); action == "capture" && !now.FrozenByDaemon {
 			return errors.New("the container is not frozen")
 		}
 		return nil
@@ -41,7 +41,7 @@ func TestOpenCaptureOutlivesItsInstance(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	if now, _ := b.machine.State(id); now.Held || c.Frozen == 0 || len(c.Volumes) != 1 {
+	if now, _ := b.machine.State(id); now.FrozenByDaemon || c.Frozen == 0 || len(c.Volumes) != 1 {
 		t.Fatalf("the container is %+v after the capture %+v", now, c)
 	}
 	stop, deletion := b.through("PUT", "/1.0/instances/c1/state", `{"action":"stop"}`), b.through("DELETE", "/1.0/instances/c1", "")

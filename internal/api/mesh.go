@@ -20,7 +20,7 @@ func meshRoutes() []Route {
 		serve(mesh.SwitchEndpoint, anyMember, func(s *Server, c *call, key string) (peer.None, error) {
 			return peer.None{}, s.cfg.Mesh.ExpectSwitch(c.Context(), key)
 		}),
-		serve(mesh.TrialEndpoint, provisioning, func(s *Server, c *call, step mesh.TrialStep) (mesh.TrialResult, error) {
+		serve(mesh.PreflightEndpoint, provisioning, func(s *Server, c *call, step mesh.PreflightStep) (mesh.PreflightResult, error) {
 			return s.cfg.Mesh.Try(c.Context(), step)
 		}),
 	}

@@ -236,7 +236,7 @@ func (s *Server) configure(c *call, set map[string]string, replace bool) (reply,
 		match = func(current map[string]string) error { return c.ifMatch(config.Visible(current)) }
 	}
 	ctx := c.Context()
-	// The trial of the mesh waits longer than callTimeout before it reports a missing path.
+	// The preflight of the mesh waits longer than callTimeout before it reports a missing path.
 	if _, names := set[state.MeshEnabled]; (names || replace) && !s.cfg.Store.Local().HasMesh() {
 		var cancel context.CancelFunc
 		ctx, cancel = c.extended(provisioningTimeout)

@@ -32,7 +32,7 @@ func (d *Daemon) newImporter() *merge.Importer {
 
 // checkRestart is merge.Config.CheckRestart.
 func (d *Daemon) checkRestart(_ context.Context, view *state.View, i *state.Instance) error {
-	if now, err := d.host.Runtime.State(i.ID); err == nil && now.Status == api.Frozen && !now.Held {
+	if now, err := d.host.Runtime.State(i.ID); err == nil && now.Status == api.Frozen && !now.FrozenByDaemon {
 		return api.Errorf(api.InUse, "it is paused").WithHint("resume or stop it first")
 	}
 	return d.instances.CheckRunnable(view, i)

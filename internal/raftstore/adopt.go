@@ -23,7 +23,7 @@ import (
 // which depends on the link.
 const adoptIdleTimeout = 10 * time.Second
 
-// adoptRequest names the last entry that the calling member has applied, in the log of its own lineage.
+// adoptRequest names the last entry that the calling member has applied, in the log of its own ancestry.
 type adoptRequest struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
@@ -36,7 +36,7 @@ type adoptReply struct {
 
 // Position returns the last entry that the local database has applied, in the form that a request for readmission needs.
 func (s *Store) Position() state.MemberReadmit {
-	view, own := s.fsm.state.View(), s.lineage()
+	view, own := s.fsm.state.View(), s.ancestry()
 	return state.MemberReadmit{ID: s.cfg.ID, Incarnation: own.Incarnation, Recovery: own.Recovery, Index: view.Index(), Term: view.Term()}
 }
 
@@ -108,13 +108,13 @@ func (s *Store) fetchFrom(ctx context.Context, id string) (*state.View, error) {
 	if err := fresh.Restore(r); err != nil {
 		return nil, fmt.Errorf("state received from member %s: %w", id, err)
 	}
-	if got := LineageOf(fresh.View()); s.lineage().relationOf(got) != lineageNewer {
+	if got := AncestryOf(fresh.View()); s.ancestry().relationOf(got) != ancestryNewer {
 		return nil, fmt.Errorf("member %s sent the state of %s", id, got)
 	}
 	return fresh.View(), nil
 }
 
-// serveAdoption sends the present state to a member of an earlier lineage, or the reason why it does not.
+// serveAdoption sends the present state to a member of an earlier ancestry, or the reason why it does not.
 func (s *Store) serveAdoption(conn net.Conn, st *stream, h hello) {
 	if err := conn.SetReadDeadline(time.Now().Add(adoptIdleTimeout)); err != nil {
 		return
@@ -140,8 +140,8 @@ func (s *Store) serveAdoption(conn net.Conn, st *stream, h hello) {
 }
 
 func (s *Store) presentFor(h hello, req adoptRequest) (*state.View, error) {
-	if s.lineage().relationOf(h.Lineage) != lineageOlder {
-		return nil, api.Errorf(api.Conflict, "this member knows of no recovery after %s", h.Lineage)
+	if s.ancestry().relationOf(h.Ancestry) != ancestryOlder {
+		return nil, api.Errorf(api.Conflict, "this member knows of no recovery after %s", h.Ancestry)
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timing.Call)
 	defer cancel()

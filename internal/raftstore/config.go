@@ -107,9 +107,9 @@ type Config struct {
 	// CommitHint is the index of an entry that is known to be committed. Open applies the log up to it, so that the
 	// local view works before there is a quorum, and without one.
 	CommitHint uint64
-	// Held, if not 0, is the index of an entry that is known to have been on the disk in this directory. A log that ends
+	// SyncedIndex, if not 0, is that of an entry that is known to have been on the disk in this directory. A log that ends
 	// before it is an older copy, and Open refuses it.
-	Held uint64
+	SyncedIndex uint64
 	// SaveCommitHint, if set, is called with a newer hint, within a second and when the store is closed.
 	SaveCommitHint func(index uint64)
 	// SyncCommitHint, if set, is SaveCommitHint that returns when the hint is on disk. Propose calls it after a change of an

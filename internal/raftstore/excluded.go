@@ -18,7 +18,7 @@ import (
 // the other members stop speaking to it then. So it learns of its removal from its own tables, or when another member
 // refuses a connection from it. While it has no leader, the probe round opens such connections. The member that refuses
 // has proved to be a member of this cluster, and IDs are never used again, so a single tombstone is enough. The
-// exception is a tombstone of a lineage that a recovery has ended: the cluster may have gone on from this very
+// exception is a tombstone of an ancestry that a recovery has ended: the cluster may have gone on from this very
 // member's copy.
 type removal struct {
 	mu      sync.Mutex

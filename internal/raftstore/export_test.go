@@ -18,13 +18,13 @@ import (
 
 // Answer returns the endpoint's answer to the opening message of a caller that has shown cert, and whether the caller
 // is admitted. It fails if the message cannot be read.
-func (e *Endpoint) Answer(message []byte, cert *x509.Certificate) (admitted bool, refusal *api.Error, lineage Lineage, err error) {
+func (e *Endpoint) Answer(message []byte, cert *x509.Certificate) (admitted bool, refusal *api.Error, ancestry Ancestry, err error) {
 	var h hello
 	if err := readMessage(bufio.NewReaderSize(bytes.NewReader(message), maxHello), &h); err != nil {
-		return false, nil, Lineage{}, err
+		return false, nil, Ancestry{}, err
 	}
 	s, answer := e.welcome(h, []*x509.Certificate{cert})
-	return s != nil && answer.Error == nil, answer.Error, answer.Lineage, nil
+	return s != nil && answer.Error == nil, answer.Error, answer.Ancestry, nil
 }
 
 // Track registers an open connection, as the store does with its own.

@@ -12,7 +12,7 @@ import (
 	"incusd/internal/state"
 )
 
-// askIfNewer connects to a fenced member that claims to be of a later lineage. A fenced member's key alone must not
+// askIfNewer connects to a fenced member that claims to be of a later ancestry. A fenced member's key alone must not
 // be enough to fence this member: the hosts that a recovery leaves behind are given away, and their keys with
 // them. But a server that answers at the member's address in the tables is believed, like every other member.
 func (s *Store) askIfNewer(id string) {
@@ -43,7 +43,7 @@ func (s *Store) explain(by string, reason *api.Error) *api.Error {
 	switch {
 	case err == nil:
 		conn.Close()
-	case errors.As(err, &refused) && s.lineage().relationOf(refused.Lineage) == lineageNewer:
+	case errors.As(err, &refused) && s.ancestry().relationOf(refused.Ancestry) == ancestryNewer:
 		return refused.welcome.Error
 	}
 	return reason

@@ -35,7 +35,7 @@ func (c *cluster) recover(n *node) {
 	c.leader()
 }
 
-// A recovery may leave a machine behind. With that machine's key alone nobody can fence a member, whatever lineage
+// A recovery may leave a machine behind. With that machine's key alone nobody can fence a member, whatever ancestry
 // he claims.
 func TestKeyOfAFencedMemberFencesNoMember(t *testing.T) {
 	c := newCluster(t, 2)
@@ -43,12 +43,12 @@ func TestKeyOfAFencedMemberFencesNoMember(t *testing.T) {
 	fenced := c.follower()
 	fenced.close()
 	c.recover(leader)
-	for _, claim := range []raftstore.Lineage{
+	for _, claim := range []raftstore.Ancestry{
 		{Incarnation: 999},
 		{Incarnation: 3, Recovery: "r9"},
 		{Incarnation: 3, Recovery: "r9", Before: []string{"r1"}}, // the server at the member's own address does not confirm it
 	} {
-		thief := raftstore.Link{ID: fenced.id, ClusterID: c.id, Lineage: claim, Certificate: fenced.pair.TLS, Dial: c.net.Dialer("elsewhere")}
+		thief := raftstore.Link{ID: fenced.id, ClusterID: c.id, Ancestry: claim, Certificate: fenced.pair.TLS, Dial: c.net.Dialer("elsewhere")}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if _, err := raftstore.Survey(ctx, thief, leader.peer()); !errors.Is(err, api.MemberFenced) {

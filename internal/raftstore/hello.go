@@ -45,7 +45,7 @@ type hello struct {
 	From    string `json:"from"`
 	To      string `json:"to"`
 	Purpose string `json:"purpose"`
-	Lineage
+	Ancestry
 	// CommandVersion is the newest that the caller's build knows; 0 if the build is too old to say it.
 	CommandVersion int `json:"command_version,omitempty"`
 	// Copy is the process that the caller knows to be a copy of the member that it calls; see copies.
@@ -54,7 +54,7 @@ type hello struct {
 
 // A welcome answers a hello.
 type welcome struct {
-	Lineage
+	Ancestry
 	// CommandVersion has the same meaning as in a hello.
 	CommandVersion int `json:"command_version,omitempty"`
 	// Build is the version of the daemon that answers; empty if it is too old to have one.
@@ -173,11 +173,11 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 	}
 	s.overrides.missed(peer.ID, peer.Address)
 	if refused, ok := errors.AsType[*refusedError](err); ok {
-		s.splitBrain.observe(peer.ID, link.Lineage.relationOf(refused.Lineage))
-		if link.Lineage.acceptsRemovalFrom(refused.Lineage) {
+		s.splitBrain.observe(peer.ID, link.Ancestry.relationOf(refused.Ancestry))
+		if link.Ancestry.acceptsRemovalFrom(refused.Ancestry) {
 			s.learnRemoval(refused.Removed)
 		}
-		if link.Lineage.relationOf(refused.Lineage) == lineageNewer {
+		if link.Ancestry.relationOf(refused.Ancestry) == ancestryNewer {
 			s.learnFenced(peer.ID, refused.welcome.Error)
 		}
 	}
@@ -228,7 +228,7 @@ func (s *Store) openAddressInTurn(link Link, ctx context.Context, peer Peer, pur
 
 func (s *Store) link() Link {
 	return Link{
-		ID: s.cfg.ID, ClusterID: s.cfg.ClusterID, Lineage: s.lineage(), Certificate: *s.cfg.Certificate(), Dial: s.cfg.Dial,
+		ID: s.cfg.ID, ClusterID: s.cfg.ClusterID, Ancestry: s.ancestry(), Certificate: *s.cfg.Certificate(), Dial: s.cfg.Dial,
 		Names: s.cfg.Names, Now: s.cfg.Now,
 	}
 }
@@ -237,7 +237,7 @@ func (s *Store) link() Link {
 type Link struct {
 	// ID is the server's own member ID.
 	ID, ClusterID string
-	Lineage       Lineage
+	Ancestry      Ancestry
 	Certificate   tls.Certificate
 	Dial          func(ctx context.Context, address string) (net.Conn, error)
 	// Names resolves the host names of members. If it is nil, Dial does.
@@ -281,7 +281,7 @@ func (l Link) handshake(ctx context.Context, raw net.Conn, peer Peer, purpose st
 	config.NextProtos = append(config.NextProtos, l.padding...)
 	conn := tls.Client(raw, config)
 	st, err := openStream(ctx, conn, hello{
-		Cluster: l.ClusterID, From: l.ID, To: peer.ID, Purpose: purpose, Lineage: l.Lineage, CommandVersion: state.CommandVersion,
+		Cluster: l.ClusterID, From: l.ID, To: peer.ID, Purpose: purpose, Ancestry: l.Ancestry, CommandVersion: state.CommandVersion,
 		Copy: l.copied,
 	})
 	if err != nil {
@@ -362,7 +362,7 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 		answer = &welcome{}
 	}
 	if s != nil {
-		answer.Lineage = s.lineage()
+		answer.Ancestry = s.ancestry()
 		answer.CommandVersion = state.CommandVersion
 		answer.Build = buildinfo.Version()
 		if s.fsm.state.View().HasMesh() {
@@ -373,7 +373,7 @@ func (e *Endpoint) welcome(h hello, chain []*x509.Certificate) (*Store, *welcome
 }
 
 // admit returns the local database that is called, and the answer to a caller that is refused. The store is nil if the
-// caller has not proved to be a member or a former one, because strangers must not learn the cluster's lineage.
+// caller has not proved to be a member or a former one, because strangers must not learn the cluster's ancestry.
 func (e *Endpoint) admit(h hello, chain []*x509.Certificate) (*Store, *welcome) {
 	s, ok := e.attached(h.To)
 	if !ok || s.cfg.ClusterID != h.Cluster || s.removed() {
@@ -386,7 +386,7 @@ func (e *Endpoint) admit(h hello, chain []*x509.Certificate) (*Store, *welcome) 
 	if !ok || !peer.shows(chain, s.cfg.Now()) {
 		refusal := s.refusal(h.From, fingerprintOf(chain))
 		if refusal.Removed != nil {
-			return s, refusal // a removed member must learn which lineage removed it
+			return s, refusal // a removed member must learn which ancestry removed it
 		}
 		return nil, refusal
 	}
@@ -401,9 +401,9 @@ func (e *Endpoint) admit(h hello, chain []*x509.Certificate) (*Store, *welcome) 
 func (s *Store) admitMember(h hello) *api.Error {
 	view := s.fsm.state.View()
 	m, hasRow := view.Member(h.From)
-	own := s.lineage()
-	refusal, newer := checkLineage(own, view, h.Lineage)
-	s.splitBrain.observe(h.From, own.relationOf(h.Lineage))
+	own := s.ancestry()
+	refusal, newer := checkAncestry(own, view, h.Ancestry)
+	s.splitBrain.observe(h.From, own.relationOf(h.Ancestry))
 	switch {
 	case !newer || !hasRow || m.State != state.MemberActive:
 	case m.Fenced == 0:
@@ -418,7 +418,7 @@ func (s *Store) admitMember(h hello) *api.Error {
 		s.Fence(errCopy(view.MemberName(s.cfg.ID)))
 	}
 	if h.Purpose == purposeAdopt {
-		return nil // a member of an earlier lineage asks how it can follow this one
+		return nil // a member of an earlier ancestry asks how it can follow this one
 	}
 	if reason := s.fenceReason.Load(); reason != nil && refusal == nil {
 		refusal = reason

@@ -30,12 +30,12 @@ func FuzzHello(f *testing.F) {
 	f.Add([]byte("null\n"))
 	f.Add([]byte("[[[[\n"))
 	f.Fuzz(func(t *testing.T, message []byte) {
-		admitted, refusal, lineage, err := ep.Answer(message, stranger.Cert)
+		admitted, refusal, ancestry, err := ep.Answer(message, stranger.Cert)
 		if err != nil {
 			return
 		}
-		if admitted || refusal == nil || lineage.Incarnation != 0 {
-			t.Fatalf("a stranger is let in by %q: %v, told %+v", message, refusal, lineage)
+		if admitted || refusal == nil || ancestry.Incarnation != 0 {
+			t.Fatalf("a stranger is let in by %q: %v, told %+v", message, refusal, ancestry)
 		}
 	})
 }

@@ -28,8 +28,8 @@ type Copy struct {
 	Term uint64
 }
 
-// Lineage returns the lineage of the copy.
-func (c *Copy) Lineage() Lineage { return LineageOf(c.Tables.View()) }
+// Ancestry returns the ancestry of the copy.
+func (c *Copy) Ancestry() Ancestry { return AncestryOf(c.Tables.View()) }
 
 // ReadCopy reads the local database in dir, which no process may have open. It changes nothing. It fails
 // with api.StoreDamaged, api.StoreTooNew, or api.Conflict while another process has it open.

@@ -36,7 +36,7 @@ func Present(ctx context.Context, link Link, address string, peers []Peer) (id s
 	// The hello names a known member as the caller. If the ID were unknown, the other side would ask all members
 	// about it.
 	st, err := openStream(ctx, conn, hello{
-		Cluster: link.ClusterID, From: found.ID, To: found.ID, Purpose: purposeCall, Lineage: link.Lineage,
+		Cluster: link.ClusterID, From: found.ID, To: found.ID, Purpose: purposeCall, Ancestry: link.Ancestry,
 	})
 	if err == nil {
 		return found.ID, st.Close()

@@ -9,7 +9,7 @@ import (
 	"incusd/internal/base/collect"
 )
 
-// splitBrain tracks the authenticated members that were last seen in a diverged lineage of this cluster. The two
+// splitBrain tracks the authenticated members that were last seen in a diverged ancestry of this cluster. The two
 // clusters cannot resolve a split brain by themselves, so the administrator must see it.
 type splitBrain struct {
 	mu   sync.Mutex
@@ -20,11 +20,11 @@ type splitBrain struct {
 // contact every few seconds; see tellFenced.
 const splitBrainTTL = time.Minute
 
-// observe records how the lineage of a member relates to that of this one.
+// observe records how the ancestry of a member relates to that of this one.
 func (b *splitBrain) observe(id string, k relation) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if k != lineageDiverged {
+	if k != ancestryDiverged {
 		delete(b.seen, id)
 		return
 	}

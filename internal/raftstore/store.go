@@ -75,7 +75,7 @@ type Store struct {
 
 	// fenceReason is why this member is fenced; nil if it is not.
 	fenceReason atomic.Pointer[api.Error]
-	// confirming is set while a fenced member is asked whether it is of a later lineage.
+	// confirming is set while a fenced member is asked whether it is of a later ancestry.
 	confirming atomic.Bool
 	// raftOnce ensures that Raft is stopped once only, and raftDone waits for its end.
 	raftOnce sync.Once
@@ -280,7 +280,7 @@ func (s *Store) replay() error {
 	if err != nil {
 		return damaged("%s: %v", logFile(s.cfg.Dir), err)
 	}
-	if held := rolledBack.hint(s.cfg.Held); max(last, from-1) < held {
+	if held := rolledBack.hint(s.cfg.SyncedIndex); max(last, from-1) < held {
 		return damaged("%s ends at entry %d, but previously had entry %d: it was replaced by an older copy",
 			logFile(s.cfg.Dir), max(last, from-1), held)
 	}

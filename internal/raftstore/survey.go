@@ -37,7 +37,7 @@ func (c *calls) Survey(_ *struct{}, reply *SurveyReply) error {
 		return n
 	}
 	*reply = SurveyReply{
-		Incarnation: s.lineage().Incarnation, Leader: s.Leader(),
+		Incarnation: s.ancestry().Incarnation, Leader: s.Leader(),
 		Term: s.raft.CurrentTerm(), LastTerm: number("last_log_term"), LastIndex: s.raft.LastIndex(),
 		Applied: s.fsm.applied.Load(), Servers: s.servers(),
 	}

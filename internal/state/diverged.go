@@ -324,7 +324,7 @@ func recoveredSnapshot(p Subject, s DivergedSnapshot) Snapshot {
 func (tx *readTx) recoveredInstance(d *DivergedCopy, name string) *Instance {
 	former := d.Former
 	i := &Instance{
-		ID: d.ID, Project: former.Project, Name: name, MemberID: d.Member, Held: true, Description: former.Description,
+		ID: d.ID, Project: former.Project, Name: name, MemberID: d.Member, AutostartSuspended: true, Description: former.Description,
 		Architecture: former.Architecture, Image: former.Image, Config: WithoutVolatile(former.Config),
 		Devices: map[string]map[string]string{},
 	}

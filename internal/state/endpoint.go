@@ -25,10 +25,10 @@ type Endpoint struct {
 	// FormerIPv4 and FormerIPv6 are the addresses before the network's addressing was last changed. A rollback restores them.
 	FormerIPv4 string `json:"former_ipv4,omitempty"`
 	FormerIPv6 string `json:"former_ipv6,omitempty"`
-	// Held has the addresses that the NIC had earlier in the run of its container that began at HeldSince, separated by spaces.
+	// Reserved has, separated by spaces, the NIC's earlier addresses in the run of its container that began at ReservedSince.
 	// The container may use them until it renews its lease, so they stay reserved.
-	Held      string    `json:"held,omitempty"`
-	HeldSince time.Time `json:"held_since,omitzero"`
+	Reserved      string    `json:"held,omitempty"`
+	ReservedSince time.Time `json:"held_since,omitzero"`
 	// Problem says why the endpoint is incomplete: its network was rolled back, or its instance is a copy that shares a value
 	// with another. It prevents the start, and is reevaluated at every change of the instance.
 	Problem string `json:"problem,omitempty"`
@@ -61,7 +61,7 @@ func hostKey(networkID, memberID string) string { return separator + networkID +
 // claims returns a key for each value that is unique on the network. Names, MAC and IP addresses never look alike.
 func (e *Endpoint) claims() []string {
 	var keys []string
-	for _, value := range append(strings.Fields(e.Held), e.Name, e.HWAddr, e.IPv4, e.IPv6) {
+	for _, value := range append(strings.Fields(e.Reserved), e.Name, e.HWAddr, e.IPv4, e.IPv6) {
 		if key := claimKey(e.NetworkID, value); value != "" && !slices.Contains(keys, key) {
 			keys = append(keys, key)
 		}
@@ -69,12 +69,12 @@ func (e *Endpoint) claims() []string {
 	return keys
 }
 
-// heldIn returns the addresses of Held if the run of the instance that may use them continues.
-func (e *Endpoint) heldIn(i *Instance) []string {
-	if !i.Running || !e.HeldSince.Equal(i.LastUsedAt) {
+// reservedIn returns the addresses of Reserved if the run of the instance that may use them continues.
+func (e *Endpoint) reservedIn(i *Instance) []string {
+	if !i.Running || !e.ReservedSince.Equal(i.LastUsedAt) {
 		return nil
 	}
-	return strings.Fields(e.Held)
+	return strings.Fields(e.Reserved)
 }
 
 func claimKey(networkID, value string) string { return networkID + separator + value }

@@ -124,16 +124,16 @@ func (a *allocator) holder(n *overlayNIC, value string) *Endpoint {
 	if e := a.claimed[key]; e != nil {
 		return e
 	}
-	if e, ok := endpointTable.get(a.tx.Txn, "claim", key); ok && (!a.instances[e.InstanceID] || a.keepsHeld(e, n, value)) {
+	if e, ok := endpointTable.get(a.tx.Txn, "claim", key); ok && (!a.instances[e.InstanceID] || a.keepsReserved(e, n, value)) {
 		return e
 	}
 	return nil
 }
 
-// keepsHeld reports whether an endpoint that is being replaced still reserves a former address against another instance's NIC.
-func (a *allocator) keepsHeld(e *Endpoint, n *overlayNIC, value string) bool {
+// keepsReserved reports whether an endpoint that is being replaced still reserves a former address against another instance's NIC.
+func (a *allocator) keepsReserved(e *Endpoint, n *overlayNIC, value string) bool {
 	i, ok := instanceTable.get(a.tx.Txn, primary, e.InstanceID)
-	return ok && i.ID != n.instance.ID && !a.readdress[e.NetworkID] && slices.Contains(e.heldIn(i), value)
+	return ok && i.ID != n.instance.ID && !a.readdress[e.NetworkID] && slices.Contains(e.reservedIn(i), value)
 }
 
 func (a *allocator) take(n *overlayNIC, field *string, value string) {
@@ -166,7 +166,7 @@ func (a *allocator) claim(n *overlayNIC, field *string, taken, value, hint strin
 		n.next.Problem = TruncateReason(fmt.Sprintf(taken, value)) // without the holder, which its readers may not know
 		return
 	}
-	if slices.Contains(strings.Fields(holder.Held), value) {
+	if slices.Contains(strings.Fields(holder.Reserved), value) {
 		hint = "that instance may use its former address until it is restarted"
 	}
 	a.reject(n, api.Errorf(api.BadRequest, taken+": %s conflicts with %s on %q",
@@ -332,22 +332,22 @@ func (a *allocator) checkForwarded(n *overlayNIC) {
 	}
 }
 
-// maxHeld bounds Endpoint.Held.
-const maxHeld = 8
+// maxReserved bounds Endpoint.Reserved.
+const maxReserved = 8
 
 // hold reserves the former addresses of a running container's NIC. A change of the network cannot wait for restarts.
 func (a *allocator) hold(n *overlayNIC) {
 	if !n.instance.Running {
 		return
 	}
-	held := n.old.heldIn(n.instance)
+	held := n.old.reservedIn(n.instance)
 	if !a.readdress[n.network.ID] {
 		held = append(held, n.old.IPv4, n.old.IPv6)
 	}
 	held = slices.DeleteFunc(held, func(address string) bool { return address == "" || a.claimed[claimKey(n.network.ID, address)] != nil })
 	if len(held) > 0 {
-		n.next.Held = strings.Join(held[max(0, len(held)-maxHeld):], " ")
-		n.next.HeldSince = n.instance.LastUsedAt
+		n.next.Reserved = strings.Join(held[max(0, len(held)-maxReserved):], " ")
+		n.next.ReservedSince = n.instance.LastUsedAt
 	}
 }
 

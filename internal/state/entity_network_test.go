@@ -42,7 +42,7 @@ func TestTwoBridgesDoNotHaveOneAddress(t *testing.T) {
 	w.made("br1", "id1", 1)
 	w.refused(api.Conflict, KindEntityUpdate, w.change("br1", map[string]string{"ipv4.address": "10.9.0.1/24"}, nil))
 
-	// While a change is on trial, the former address may come back.
+	// While a change is pending, the former address may come back.
 	w.must(KindEntityUpdate, w.change("br0", map[string]string{"ipv4.address": "10.11.0.1/24"}, nil))
 	w.refused(api.Conflict, KindEntityUpdate, w.change("br1", map[string]string{"ipv4.address": "10.9.0.1/24"}, nil))
 	w.made("br0", "id1", 2)

@@ -84,21 +84,21 @@ func (tx *readTx) beginChange(old, e *Entity) {
 	if !ready {
 		return
 	}
-	trial := &PendingChange{
+	pending := &PendingChange{
 		Name: old.Name, Description: old.Description, Config: old.Config, Hidden: old.Hidden, Own: map[string]map[string]string{},
 	}
 	for _, id := range e.advance(old) {
 		if own := old.Members[id].Config; !maps.Equal(WithoutEmpty(own), WithoutEmpty(e.Members[id].Config)) {
-			trial.Own[id] = WithoutEmpty(own)
+			pending.Own[id] = WithoutEmpty(own)
 		}
 		m, ok := activeMember(tx.Txn, id)
 		if ok && !m.Offline && e.Members[id].Status != EntityUnavailable {
-			trial.Members = append(trial.Members, id)
+			pending.Members = append(pending.Members, id)
 		}
 	}
-	trial.Revision = e.Revision
-	if len(trial.Members) > 0 {
-		e.PendingChange = trial
+	pending.Revision = e.Revision
+	if len(pending.Members) > 0 {
+		e.PendingChange = pending
 	}
 }
 
@@ -112,10 +112,10 @@ func (e *Entity) release(member string) {
 	if e.PendingChange == nil {
 		return
 	}
-	trial := *e.PendingChange
-	trial.Members = slices.DeleteFunc(slices.Clone(trial.Members), func(id string) bool { return id == member })
-	e.PendingChange = &trial
-	if len(trial.Members) == 0 {
+	pending := *e.PendingChange
+	pending.Members = slices.DeleteFunc(slices.Clone(pending.Members), func(id string) bool { return id == member })
+	e.PendingChange = &pending
+	if len(pending.Members) == 0 {
 		e.PendingChange = nil
 	}
 }

@@ -330,7 +330,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
-var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "ShutDown", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "Held", "Failure", "BackupTag", "MeshKeys", "MeshInvited",
+var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "ShutDown", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "AutostartSuspended", "Failure", "BackupTag", "MeshKeys", "MeshInvited",
 	"MeshPending", "StartedWith", "AutoEvacuation", "TestedKeys"}
 
 // invited is the field that only certificate add tokens have.

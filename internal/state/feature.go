@@ -65,7 +65,7 @@ const (
 	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
 	FeatureFreezeWarning      Feature = 4 // a long freeze during a round raises a warning
 	FeatureHealthChecks       Feature = 4 // the keys healthcheck.*, and the warnings about health and restarts
-	FeatureImageUpdates       Feature = 4 // an application container gets a new image on trial
+	FeatureImageUpdates       Feature = 4 // an application container gets a new image on probation
 	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
 	FeatureIsolation          Feature = 4 // isolated networks, mandatory address filters, and the addresses of hosts
 	FeatureMissingData        Feature = 4 // records without data are marked, and can be refilled

@@ -56,8 +56,8 @@ type Instance struct {
 	StartedWith map[string]string `json:"started_with,omitempty"`
 	// TestedKeys is the startTestedHash of the last successful start. Command version 6 introduced it.
 	TestedKeys string `json:"tested_keys,omitempty"`
-	// Held suspends boot.autostart=true until the next change of the power state, because another copy may be running.
-	Held bool `json:"held,omitempty"`
+	// AutostartSuspended overrides boot.autostart=true until the power state changes, because another copy may be running.
+	AutostartSuspended bool `json:"held,omitempty"`
 	// Failure is the cause of an Outage or, in the phase InstanceDeleting, why the deletion has failed; empty otherwise.
 	Failure      string                       `json:"failure,omitempty"`
 	Description  string                       `json:"description,omitempty"`

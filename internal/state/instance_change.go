@@ -276,7 +276,7 @@ func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 		i.Generation++
 	}
 	i.Failure = TruncateReason(b.Failure)
-	i.Held = false
+	i.AutostartSuspended = false
 	i.setConfig(b.Config)
 	instanceTable.put(tx, i)
 	tx.followPower(i, b.Event)

@@ -35,7 +35,7 @@ const (
 const UpdateFailureKey = "volatile.last_state.update_failure"
 
 // InstanceImageUpdate is the body of "instance.image-update": one step of giving an application container a new root volume on
-// trial. No step changes the desired power state. The last two leave a final rebuild, which deletes the unused volume.
+// probation. No step changes the desired power state. The last two leave a final rebuild, which deletes the unused volume.
 type InstanceImageUpdate struct {
 	ID         string     `json:"id"`
 	Generation uint64     `json:"generation,omitempty"`
@@ -71,7 +71,7 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 	}
 	i, pending := old.Clone(), old.Operation()
 	prepared := PendingOperation{Kind: OperationRebuild, Volume: b.Root}
-	onTrial := pending.Kind == OperationImageUpdate && i.Root() == b.Root
+	onProbation := pending.Kind == OperationImageUpdate && i.Root() == b.Root
 	switch {
 	case b.Step == UpdateBegin && pending.Kind != "":
 		return nil, ErrInstanceBusy(pending.Kind)
@@ -87,10 +87,10 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 		rollback := &FormerRoot{Image: old.Image, Config: collect.Changes(i.Config, old.Config), Snapshot: b.Snapshot}
 		i.Pending = PendingOperation{Kind: OperationImageUpdate, Volume: old.Root(), Rollback: rollback}
 		tx.emitInstance(i, "updated", nil)
-	case b.Step == UpdateCommit && onTrial:
+	case b.Step == UpdateCommit && onProbation:
 		delete(i.Config, UpdateFailureKey)
 		i.Pending = PendingOperation{Kind: OperationRebuild, Volume: pending.Volume, Final: true}
-	case b.Step == UpdateRollBack && onTrial:
+	case b.Step == UpdateRollBack && onProbation:
 		i = old.rolledBack(b.Failure)
 		tx.emitInstance(i, "updated", nil)
 	default:
@@ -100,7 +100,7 @@ func applyInstanceImageUpdate(tx *transaction, b *InstanceImageUpdate) (any, err
 	return nil, nil
 }
 
-// rolledBack returns the instance as it was before an update that is on trial; the instance itself if there is none.
+// rolledBack returns the instance as it was before an update that is on probation; the instance itself if there is none.
 func (i *Instance) rolledBack(failure string) *Instance {
 	pending := i.Operation()
 	if pending.Kind != OperationImageUpdate {

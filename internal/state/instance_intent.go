@@ -69,5 +69,5 @@ func (i *Instance) FailureProblem() (p Problem, ok bool) {
 // startsWithItsHost reports whether an instance has boot.autostart=true.
 func (tx *readTx) startsWithItsHost(i *Instance) bool {
 	autostart, _ := api.ParseBool(expanded(tx.Txn, i).Config["boot.autostart"])
-	return autostart && !i.Held
+	return autostart && !i.AutostartSuspended
 }

@@ -12,7 +12,7 @@ const (
 	OperationMove = "move"
 	// OperationPromote creates the volumes from a replica; see Replication.Activating.
 	OperationPromote = "promote"
-	// OperationImageUpdate has a new root volume on trial, and keeps the former one; see InstanceImageUpdate.
+	// OperationImageUpdate has a new root volume on probation, and keeps the former one; see InstanceImageUpdate.
 	OperationImageUpdate = "update"
 )
 

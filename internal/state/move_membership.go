@@ -50,7 +50,7 @@ func (tx *transaction) forgetMoves() {
 func (tx *transaction) holdInstance(id, why string) {
 	if i, ok := instanceTable.get(tx.Txn, primary, id); ok && i.Running {
 		i = i.Clone()
-		i.Running, i.Failure, i.Held = false, why+"; start it when no other copy runs", true
+		i.Running, i.Failure, i.AutostartSuspended = false, why+"; start it when no other copy runs", true
 		instanceTable.put(tx, i)
 	}
 }

@@ -258,7 +258,7 @@ func TestMembershipChangesDuringAMove(t *testing.T) {
 			c.change(w)
 
 			i, exists := w.s.View().Instance("i1")
-			if exists != (c.owner != "") || exists && (i.MemberID != c.owner || i.Running != c.running || i.Held == c.running || i.Operation().Kind != "") {
+			if exists != (c.owner != "") || exists && (i.MemberID != c.owner || i.Running != c.running || i.AutostartSuspended == c.running || i.Operation().Kind != "") {
 				t.Errorf("the instance is %+v", i)
 			}
 			for _, member := range []string{"id2", "id3"} {

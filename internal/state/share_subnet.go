@@ -90,7 +90,7 @@ func projectAddresses(txn *memdb.Txn, networkID, project string) (all []netip.Ad
 			if e.Problem != "" && (e.IPv4 == "" || e.IPv6 == "") {
 				incomplete++
 			}
-			for _, text := range append(strings.Fields(e.Held), e.IPv4, e.IPv6) {
+			for _, text := range append(strings.Fields(e.Reserved), e.IPv4, e.IPv6) {
 				if address, err := netip.ParseAddr(text); err == nil {
 					all = append(all, address)
 				}

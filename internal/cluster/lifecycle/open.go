@@ -61,7 +61,7 @@ func (l *Lifecycle) openStore(rep localstore.Replica, peers []raftstore.Peer, cr
 	cfg := l.storeConfig(rep)
 	cfg.Peers, cfg.Create, cfg.Bootstrap = peers, create, bootstrap
 	if !create && rep.Dir == rep.ID { // otherwise the hint may be about an earlier directory of the same database
-		cfg.Held = cfg.CommitHint
+		cfg.SyncedIndex = cfg.CommitHint
 	}
 
 	// raftstore.Open may call these callbacks before it returns the store that they need.

@@ -74,7 +74,7 @@ func (s *Service) Lead(ctx context.Context) {
 	})
 }
 
-// isSettled reports whether all members could take part in a trial, and no rollout would take its traffic for a fault.
+// isSettled reports whether all members could take part in a preflight, and no rollout would take its traffic for a fault.
 func isSettled(view *state.View) bool {
 	isAway := func(m *state.Member) bool { return m.Offline || m.Stopping }
 	rollout, exists := view.Rollout()

@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// trialTime is how long the mesh of a trial stays up if its outcome never arrives.
-	trialTime = time.Minute
-	// stepTimeout limits one step of a trial on all members.
+	// preflightTime is how long the mesh of a preflight stays up if its outcome never arrives.
+	preflightTime = time.Minute
+	// stepTimeout limits one step of a preflight on all members.
 	stepTimeout = pathTimeout + 2*callTimeout
 	// maxListed limits the obstacles in an error.
 	maxListed = 20
 )
 
-// A trial is a mesh that carries only probes, because cluster.mesh is not set yet.
-type trial struct {
+// A preflight is a mesh that carries only probes, because cluster.mesh is not set yet.
+type preflight struct {
 	layout layout
 	until  time.Time
 }
 
-// A TrialStep asks a member to bring up its interface with these peers, and to probe them.
-type TrialStep struct {
+// A PreflightStep asks a member to bring up its interface with these peers, and to probe them.
+type PreflightStep struct {
 	// Keys has the public keys of all members, by ID. It is empty in the first step, which collects them.
 	Keys map[string]state.MeshKeys `json:"keys,omitempty"`
 	// NeedsKernel makes wireguard-go an obstacle, except on a witness.
@@ -43,18 +43,18 @@ type TrialStep struct {
 	End bool `json:"end,omitempty"`
 }
 
-// A TrialResult is a member's answer to a TrialStep.
-type TrialResult struct {
+// A PreflightResult is a member's answer to a PreflightStep.
+type PreflightResult struct {
 	Key       string      `json:"key"`
 	MTU       int         `json:"mtu,omitempty"`
 	Obstacles []api.Error `json:"obstacles,omitempty"`
 }
 
-// TrialEndpoint performs a step of a trial.
-var TrialEndpoint = peer.Post[TrialStep, TrialResult]("/internal/cluster/mesh/trial")
+// PreflightEndpoint performs a step of a preflight.
+var PreflightEndpoint = peer.Post[PreflightStep, PreflightResult]("/internal/cluster/mesh/trial")
 
 // Prepare tests a change of the cluster's keys that enables or disables the mesh. It fails with all obstacles, and has then changed
-// nothing. After a success the members keep their new interfaces for trialTime, within which the caller commits the change.
+// nothing. After a success the members keep their new interfaces for preflightTime, within which the caller commits the change.
 // If the change unsets cluster.mesh, Prepare replaces it by the default.
 func (s *Service) Prepare(ctx context.Context, changes map[string]string) error {
 	value, isChanged := changes[state.MeshEnabled]
@@ -96,7 +96,7 @@ func errTooOld() error {
 }
 
 func (s *Service) prepareMesh(ctx context.Context, view *state.View, needsKernel bool) error {
-	next, obstacles := s.tryEverywhere(ctx, view, TrialStep{NeedsKernel: needsKernel})
+	next, obstacles := s.tryEverywhere(ctx, view, PreflightStep{NeedsKernel: needsKernel})
 	if len(next.Keys) > 1 { // the members that have an interface, so that one attempt shows all obstacles
 		_, between := s.tryEverywhere(ctx, view, next)
 		obstacles = collect.Union(obstacles, between...)
@@ -106,19 +106,19 @@ func (s *Service) prepareMesh(ctx context.Context, view *state.View, needsKernel
 		err = s.cfg.ProposeWithin(ctx, callTimeout, state.KindMeshReport, state.MeshReport{Keys: next.Keys}, nil)
 	}
 	if err != nil || !view.Cluster().Enabled {
-		s.tryEverywhere(context.WithoutCancel(ctx), view, TrialStep{End: true})
+		s.tryEverywhere(context.WithoutCancel(ctx), view, PreflightStep{End: true})
 	}
 	return err
 }
 
 // tryEverywhere performs a step on all members. It returns the next step, for those without an obstacle, and the obstacles.
-func (s *Service) tryEverywhere(ctx context.Context, view *state.View, step TrialStep) (next TrialStep, obstacles []api.Error) {
+func (s *Service) tryEverywhere(ctx context.Context, view *state.View, step PreflightStep) (next PreflightStep, obstacles []api.Error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	members := collect.Filter(view.MeshMembers(), func(m *state.Member) bool { return step.Keys == nil || step.Keys[m.ID].Key != "" })
-	local := func() (TrialResult, error) { return s.Try(ctx, step) }
-	next = TrialStep{Keys: map[string]state.MeshKeys{}, MTU: state.MaxMeshMTU}
-	for _, result := range TrialEndpoint.CallEach(ctx, s.cfg.Peer, members, step, s.cfg.Store.ID(), local) {
+	local := func() (PreflightResult, error) { return s.Try(ctx, step) }
+	next = PreflightStep{Keys: map[string]state.MeshKeys{}, MTU: state.MaxMeshMTU}
+	for _, result := range PreflightEndpoint.CallEach(ctx, s.cfg.Peer, members, step, s.cfg.Store.ID(), local) {
 		found := withSilence(result.Member, result.Value.Obstacles, result.Err)
 		if len(found) == 0 {
 			next.Keys[result.Member.ID] = state.MeshKeys{Key: result.Value.Key}
@@ -150,26 +150,26 @@ func refusal(verb string, obstacles []api.Error) error {
 		WithHint("nothing was changed; remove the obstacles, then run the same command again")
 }
 
-// Try serves TrialEndpoint. Of each pair, the member with the lower number reports a missing path.
-func (s *Service) Try(ctx context.Context, step TrialStep) (TrialResult, error) {
+// Try serves PreflightEndpoint. Of each pair, the member with the lower number reports a missing path.
+func (s *Service) Try(ctx context.Context, step PreflightStep) (PreflightResult, error) {
 	view, err := s.cfg.ReadWithin(ctx, callTimeout)
 	if err != nil {
-		return TrialResult{}, err
+		return PreflightResult{}, err
 	}
-	l, key, err := s.changeTrial(ctx, view.View, step)
+	l, key, err := s.changePreflight(ctx, view.View, step)
 	if err != nil {
 		problem := api.AsError(err)
 		if view.Cluster().Enabled {
 			problem = api.Errorf(problem.Reason, "%s: %v", l.self.Name, err).WithHint("%s", problem.Hint)
 		}
-		return TrialResult{Obstacles: []api.Error{*problem}}, nil
+		return PreflightResult{Obstacles: []api.Error{*problem}}, nil
 	}
 	silent, err := s.awaitPaths(ctx, l.peers, len(l.peers), cmp.Or(step.MTU, state.MaxMeshMTU))
 	silent = collect.Filter(silent, func(p api.MeshPeer) bool { return p.Number > l.self.Number })
 	toSelf := "run: incus cluster set " + l.self.Name + " cluster.mesh_endpoint=PUBLIC-ADDRESS[:PORT]"
 	obstacles := collect.Map(silent, func(p api.MeshPeer) api.Error { return *s.explainSilence(p, l.self.Name, toSelf) })
 	obstacles = append(obstacles, blockedTunnels(ctx, view.View, l)...)
-	return TrialResult{Key: key, MTU: s.interfaceMTU(l), Obstacles: obstacles}, err
+	return PreflightResult{Key: key, MTU: s.interfaceMTU(l), Obstacles: obstacles}, err
 }
 
 // blockedTunnels returns the overlays whose packets this host's firewall would drop in the mesh, although it may admit the probes.
@@ -187,12 +187,12 @@ func blockedTunnels(ctx context.Context, view *state.View, l layout) []api.Error
 	})
 }
 
-// changeTrial applies a step to the interface, and returns its layout and public key.
-func (s *Service) changeTrial(ctx context.Context, view *state.View, step TrialStep) (l layout, key string, err error) {
+// changePreflight applies a step to the interface, and returns its layout and public key.
+func (s *Service) changePreflight(ctx context.Context, view *state.View, step PreflightStep) (l layout, key string, err error) {
 	defer s.lock()()
 	defer s.wake.Notify()
 	if step.End {
-		s.endTrial()
+		s.endPreflight()
 		return l, "", s.reconcile(ctx)
 	}
 	id := s.cfg.Store.ID()
@@ -209,7 +209,7 @@ func (s *Service) changeTrial(ctx context.Context, view *state.View, step TrialS
 	if !view.Cluster().Enabled {
 		l.self.Address, _ = config.FormingAddress(s.cfg.Local.Config()) // without one, the port is the default
 	}
-	s.trial = &trial{layout: l, until: time.Now().Add(trialTime)}
+	s.preflight = &preflight{layout: l, until: time.Now().Add(preflightTime)}
 	err = s.reconcile(ctx)
 	if self, ok := view.Member(id); ok && err == nil && step.NeedsKernel && !self.Witness && s.device.Implementation != api.MeshKernel {
 		err = api.Errorf(api.DriverUnavailable, "The kernel has no WireGuard").
@@ -218,9 +218,9 @@ func (s *Service) changeTrial(ctx context.Context, view *state.View, step TrialS
 	return l, wireguard.PublicKey(s.record.Key), err
 }
 
-func (s *Service) endTrial() {
-	if s.trial != nil && s.record.Directory.Prefix == "" {
-		s.cfg.Host.Unroute(s.trial.layout.prefix)
+func (s *Service) endPreflight() {
+	if s.preflight != nil && s.record.Directory.Prefix == "" {
+		s.cfg.Host.Unroute(s.preflight.layout.prefix)
 	}
-	s.trial = nil
+	s.preflight = nil
 }

@@ -118,7 +118,7 @@ var DirectEndpoint = peer.Get[[]api.Error]("/internal/cluster/mesh/direct")
 // DirectObstacles serves DirectEndpoint.
 func (s *Service) DirectObstacles(ctx context.Context) (obstacles []api.Error) {
 	if _, err := s.cfg.ReadWithin(ctx, callTimeout); err == nil {
-		s.Sync(ctx) // the trial of a mesh that no pass has seen yet would outlast that mesh
+		s.Sync(ctx) // the preflight of a mesh that no pass has seen yet would outlast that mesh
 	}
 	view, id := s.cfg.Store.Local(), s.cfg.Store.ID()
 	others := collect.Filter(view.MeshMembers(), func(m *state.Member) bool { return m.ID != id && !m.Offline })

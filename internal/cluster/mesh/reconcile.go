@@ -38,10 +38,10 @@ func (s *Service) reconcile(ctx context.Context) error {
 	}
 	s.settleInvitation(view.View)
 	s.follow(view.View, id)
-	if s.trial != nil && (view.HasMesh() || time.Now().After(s.trial.until)) {
-		s.endTrial()
+	if s.preflight != nil && (view.HasMesh() || time.Now().After(s.preflight.until)) {
+		s.endPreflight()
 	}
-	if s.record.Key == "" && (s.trial != nil || s.record.Directory.layoutFor(id).exists()) {
+	if s.record.Key == "" && (s.preflight != nil || s.record.Directory.layoutFor(id).exists()) {
 		s.record.Key, s.record.Epoch = wireguard.NewKey(), view.Cluster().MeshEpoch
 	}
 	if !s.desired().exists() {
@@ -83,8 +83,8 @@ func (s *Service) desired() layout {
 	}
 	l := s.record.Directory.withMoves(s.cfg.Local.Moved()).layoutFor(s.record.Member)
 	switch {
-	case !l.exists() && s.trial != nil:
-		return s.trial.layout
+	case !l.exists() && s.preflight != nil:
+		return s.preflight.layout
 	case !l.exists():
 		return l
 	case s.isClone(): // with the same key, it would take over the traffic of the member that it is a copy of

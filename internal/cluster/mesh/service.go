@@ -95,10 +95,10 @@ type Service struct {
 	block atomic.Pointer[block]
 
 	// mu serializes the changes of the interface, and guards the fields below.
-	mu     lock.Mutex
-	record record
-	saved  record // as the local store has it
-	trial  *trial
+	mu        lock.Mutex
+	record    record
+	saved     record // as the local store has it
+	preflight *preflight
 	// layout, device, mtu and problem are the results of the last reconciliation. device is zero if the interface does not work.
 	layout  layout
 	device  wireguard.Device
@@ -230,7 +230,7 @@ func (s *Service) save() error {
 
 // Status returns this member's end of the mesh; nil if it has none.
 func (s *Service) Status() *api.MeshMember {
-	if !s.cfg.Store.Local().HasMesh() { // a trial or an invitation is no mesh yet
+	if !s.cfg.Store.Local().HasMesh() { // a preflight or an invitation is no mesh yet
 		return nil
 	}
 	return s.status.Load()

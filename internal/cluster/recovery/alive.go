@@ -18,7 +18,7 @@ import (
 // Since the backup was made, a member may have taken the address of another one. So a member that answers is
 // identified by its key, and not by its address.
 func Alive(ctx context.Context, view *state.View, link raftstore.Link, own string) []*state.Member {
-	link.ClusterID, link.Lineage = view.Cluster().ID, raftstore.LineageOf(view)
+	link.ClusterID, link.Ancestry = view.Cluster().ID, raftstore.AncestryOf(view)
 	members := slices.DeleteFunc(view.Members(), func(m *state.Member) bool { return m.Fingerprint == own || m.Fenced != 0 })
 	peers := collect.Map(members, func(m *state.Member) raftstore.Peer {
 		return raftstore.Peer{ID: m.ID, Fingerprint: m.Fingerprint, Former: m.Former}

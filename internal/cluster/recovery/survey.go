@@ -147,7 +147,7 @@ func (f Files) keyPair() (cert, key string) { return f.Dir + "/server.crt", f.Di
 
 func (s *Server) link(own tls.Certificate, dial resolve.DialFunc, names *resolve.Cache) raftstore.Link {
 	return raftstore.Link{
-		ID: s.database.ID, ClusterID: s.database.ClusterID, Lineage: s.copy.Lineage(), Certificate: own, Names: names,
+		ID: s.database.ID, ClusterID: s.database.ClusterID, Ancestry: s.copy.Ancestry(), Certificate: own, Names: names,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, "tcp", address) },
 	}
 }
@@ -163,10 +163,10 @@ func (f *Survivor) describeSelf(s *Server) {
 func (f *Survivor) query(ctx context.Context, link raftstore.Link, m *state.Member) {
 	answer, err := raftstore.Survey(ctx, link, raftstore.Peer{ID: f.ID, Address: f.Address, Fingerprint: m.Fingerprint, Former: m.Former})
 	switch {
-	case raftstore.RefusedByNewer(err, link.Lineage):
+	case raftstore.RefusedByNewer(err, link.Ancestry):
 		f.Newer = true
 		f.Problem = api.AsError(err).Message
-	case raftstore.RefusedAsRemoved(err, link.Lineage):
+	case raftstore.RefusedAsRemoved(err, link.Ancestry):
 		f.Removed = true
 		f.Problem = api.AsError(err).Message
 	case errors.Is(err, context.DeadlineExceeded):

@@ -328,7 +328,7 @@ func TestMemberKilledAtEachStepOfARedemption(t *testing.T) {
 				case err := <-done:
 					t.Fatalf("the redemption passed no such step: %v", err)
 				}
-				fixture.KillHeld(c, victim, trap.Release)
+				fixture.KillBlocked(c, victim, trap.Release)
 				t.Logf("redemption: %v", <-done)
 				k.redeemed(other, token)
 				victim.MustStart()

@@ -114,7 +114,7 @@ func TestInterruptedDeletionRaisesNoAlarmAndHidesNoLoss(t *testing.T) {
 					}
 					c.must(err)
 					c.awaitClosed(caught)
-					fixture.KillHeld(c.Cluster, c.first, release)
+					fixture.KillBlocked(c.Cluster, c.first, release)
 					c.first.MustStart()
 					c.must(c.act(api.RepositoryVerify))
 

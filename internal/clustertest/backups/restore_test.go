@@ -174,7 +174,7 @@ func TestCrashDuringARestoreLeavesTheOldDataAndCanBeRepeated(t *testing.T) {
 		_, err := c.api.RestoreOffsiteBackup(c.Context(), "offsite", b.ID, api.OffsiteRestorePost{Replace: true})
 		c.must(err)
 		c.awaitClosed(caught)
-		fixture.KillHeld(c.Cluster, c.first, release)
+		fixture.KillBlocked(c.Cluster, c.first, release)
 		clustertest.OnFailpoint(nil)(c.first)
 		c.first.MustStart()
 		c.Advance(time.Minute) // a retry of the interrupted restore would be due

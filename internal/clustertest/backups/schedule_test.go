@@ -178,7 +178,7 @@ func TestCrashAtEachStepLosesNoBackupAndTheWorkIsRepeated(t *testing.T) {
 					if victim == "leader" {
 						killed = c.Leader()
 					}
-					fixture.KillHeld(c.Cluster, killed, release)
+					fixture.KillBlocked(c.Cluster, killed, release)
 					c.Advance(15 * time.Second) // the member stays down
 					killed.MustStart()
 					c.skip(state.BackupWindowTime)

@@ -226,7 +226,7 @@ func TestMemberKilledWhileItChangesAPoolEndsWithWhatTheRowSays(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- setOn(all[0], "local", "", api.ConfigMap{"rsync.bwlimit": "2"}) }()
 		<-held
-		fixture.KillHeld(c, victim, release)
+		fixture.KillBlocked(c, victim, release)
 		victim.MustStart()
 		if err := <-done; err != nil {
 			t.Errorf("the call: %v", err)

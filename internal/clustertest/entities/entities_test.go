@@ -172,7 +172,7 @@ func TestMemberKilledAtEachStepOfACreationHasNoLeftovers(t *testing.T) {
 				done := make(chan error, 1)
 				go func() { done <- fixture.CreatePool(first, "local") }()
 				<-trap.Caught
-				fixture.KillHeld(c, victim, trap.Release)
+				fixture.KillBlocked(c, victim, trap.Release)
 				victim.MustStart()
 				if err := <-done; err != nil {
 					t.Errorf("the call: %v", err)
@@ -337,7 +337,7 @@ func TestJoinerKilledAtEachStepHasWhatTheClusterSays(t *testing.T) {
 				done := make(chan error, 1)
 				go func() { done <- joiner.Join(c.Context(), token) }()
 				<-trap.Caught
-				fixture.KillHeld(c, joiner, trap.Release)
+				fixture.KillBlocked(c, joiner, trap.Release)
 				<-done
 				joiner.MustStart()
 				out := fixture.AwaitJoinOutcome(c, first, joiner)

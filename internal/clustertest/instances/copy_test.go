@@ -101,7 +101,7 @@ func TestCopyIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 				<-trap.Caught
 				dying := fixture.ServerNamed(c, step.dies)
 				wasFrozen := fixture.FrozenOn(dying)
-				fixture.KillHeld(c, dying, trap.Release)
+				fixture.KillBlocked(c, dying, trap.Release)
 				for _, id := range wasFrozen { // a daemon that is really killed lets nothing go
 					if err := dying.Containers.Hold(c.Context(), id); err != nil {
 						t.Fatal(err)
@@ -194,7 +194,7 @@ func TestRefreshIsAtomicAcrossCrashes(t *testing.T) {
 					close(ended)
 				}()
 				<-trap.Caught
-				fixture.KillHeld(c, fixture.ServerNamed(c, step.dies), trap.Release)
+				fixture.KillBlocked(c, fixture.ServerNamed(c, step.dies), trap.Release)
 				fixture.ServerNamed(c, step.dies).MustStart()
 				<-ended
 				c.Eventually("all is in order", func() error { return fixture.CheckConsistent(c) })

@@ -62,7 +62,7 @@ func TestIncompleteInstanceIsDeletedAfterCatchUp(t *testing.T) {
 		noted := fixture.CommitHint(c, s)
 		go func() { _ = s.Run(c.Context(), "POST", "/1.0/instances?target=m3", fixture.EmptyInstance("c1")) }()
 		<-trap.Caught
-		fixture.KillHeld(c, s, trap.Release)
+		fixture.KillBlocked(c, s, trap.Release)
 		if err := os.WriteFile(fixture.HintFile(s), noted, 0o600); err != nil {
 			t.Fatal(err)
 		}

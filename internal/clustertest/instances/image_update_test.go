@@ -86,11 +86,11 @@ func (c *updateCluster) updateUntil(version, point string) (*fixture.Trap, <-cha
 	return trap, done
 }
 
-// beginTrial begins an update, and returns when the new version runs.
-func (c *updateCluster) beginTrial(version string) <-chan error {
+// beginProbation begins an update, and returns when the new version runs.
+func (c *updateCluster) beginProbation(version string) <-chan error {
 	done := make(chan error, 1)
 	go func() { done <- c.update(version) }()
-	c.Eventually("the trial", func() error {
+	c.Eventually("the probation", func() error {
 		if c.started.Load() != version {
 			return fmt.Errorf("%v runs", c.started.Load())
 		}
@@ -126,7 +126,7 @@ func TestBrokenUpdateIsRolledBackAcrossCrashes(t *testing.T) {
 		crash := func(version, point string) {
 			t.Log("crash at", point)
 			trap, done := c.updateUntil(version, point)
-			fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+			fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 			c.Owner.MustStart()
 			<-done
 		}
@@ -215,14 +215,14 @@ func TestUpdateAndOtherRequests(t *testing.T) {
 		c.require("v1", true)
 
 		c.Set(api.ConfigMap{"healthcheck.start_period": "1h"})
-		done := c.beginTrial("broken")
+		done := c.beginProbation("broken")
 		fixture.RequireMentions(t, c.update("v2"), "busy")
 		fixture.RequireMentions(t, c.Run("PUT", "/c1/state", api.InstanceStatePut{Action: "stop"}), "busy")
 		c.Owner.Containers.Halt(c.id, false)
 		fixture.RequireMentions(t, <-done, "the new version exited")
 		c.require("v1", true)
 
-		done = c.beginTrial("broken")
+		done = c.beginProbation("broken")
 		(&fixture.MoveCluster{Cluster: c.Cluster, T: t}).CancelOperation(c.Owner)
 		<-done
 		c.require("v1", true)
@@ -230,7 +230,7 @@ func TestUpdateAndOtherRequests(t *testing.T) {
 		post := api.InstanceUpdatePost{Source: &api.InstanceSource{Type: "image", Alias: "broken"}, Timeout: 15}
 		fixture.RequireMentions(t, c.Run("POST", "/c1/update", post), "not healthy after 15s")
 
-		done = c.beginTrial("broken")
+		done = c.beginProbation("broken")
 		c.MustRun("PUT", "/c1/state", api.InstanceStatePut{Action: "stop", Force: true})
 		fixture.RequireMentions(t, <-done, "the instance was stopped")
 		c.require("v1", false)
@@ -248,7 +248,7 @@ func TestSlowMigrationGetsTheWholeTimeout(t *testing.T) {
 		fixture.Must(t, c.update("broken"))
 		c.require("broken", true)
 
-		c.Owner.Containers.SetListening(c.id, false) // after the trial, failures count again
+		c.Owner.Containers.SetListening(c.id, false) // after the probation, failures count again
 		awaitOpenWarnings(c.Cluster, c.Owner, state.WarnUnhealthy, 1)
 	})
 }
@@ -360,7 +360,7 @@ func TestRollbackReportsTheStateOfTheFormerVersion(t *testing.T) {
 		fixture.RequireMentions(t, c.update("broken"), "The former version is running again")
 
 		c.Set(api.ConfigMap{"healthcheck.enabled": "false", "boot.autorestart": "false"})
-		done := c.beginTrial("broken")
+		done := c.beginProbation("broken")
 		if fixture.InstanceRow(c.Owner, "c1").Config[state.UpdateFailureKey] == "" {
 			t.Error("the warning is resolved before an update has succeeded")
 		}
@@ -388,7 +388,7 @@ func TestRollbackFreesThePoolBeforeTheStart(t *testing.T) {
 	})
 }
 
-func TestRepeatedUpdateDoesNotTakeAnImageOnTrialAsPresent(t *testing.T) {
+func TestRepeatedUpdateDoesNotTakeAnImageOnProbationAsPresent(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newUpdateCluster(t, 1)
 		request, first := c.updateUntil("broken", instances.PointUpdateTried)
@@ -409,7 +409,7 @@ func TestTakeoverAfterAnUpdateStartsTheReplicasVersion(t *testing.T) {
 		fixture.AwaitRoles(c.Cluster, fixture.Voters("m1", "m2", "m3"))
 		c.replicate()
 		trap, done := c.updateUntil("v2", instances.PointUpdateSettled) // no round has followed yet
-		fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+		fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 		<-done
 		c.takeOver()
 		c.require("v1", true)
@@ -441,13 +441,13 @@ func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
 		c.Set(api.ConfigMap{"healthcheck.interval": "5s"})
 		for _, version := range []string{"broken", "v2"} {
 			before := fixture.InstanceRow(c.Owner, "c1").Config["oci.entrypoint"]
-			c.Set(api.ConfigMap{"healthcheck.enabled": fmt.Sprint(version == "broken")}) // v2 is on trial for ten seconds
-			done := c.beginTrial(version)
+			c.Set(api.ConfigMap{"healthcheck.enabled": fmt.Sprint(version == "broken")}) // v2 is on probation for ten seconds
+			done := c.beginProbation(version)
 			if err := c.Run("POST", "/c1?target=m1", api.InstancePost{Migration: true}); err == nil {
 				t.Fatal("the instance has moved during its update")
 			}
 			c.Net.Isolate("m3", "m1", "m2")
-			c.Advance(time.Minute) // the partition outlasts the trial
+			c.Advance(time.Minute) // the partition outlasts the probation
 			<-done
 			c.Net.Heal()
 			c.require(map[string]string{"broken": before, "v2": "v2"}[version], true)
@@ -458,7 +458,7 @@ func TestUpdateSurvivesALostQuorumAndATakeover(t *testing.T) {
 		trap, done := c.updateUntil("broken", instances.PointUpdateTried)
 		c.Advance(90 * time.Second) // a round is due
 		former := c.Owner
-		fixture.KillHeld(c.Cluster, former, trap.Release)
+		fixture.KillBlocked(c.Cluster, former, trap.Release)
 		<-done
 		c.takeOver()
 		c.require("v2", true)

@@ -81,7 +81,7 @@ func TestInstanceIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 					_ = s.Run(c.Context(), "DELETE", "/1.0/instances/c1", nil)
 				}()
 				<-trap.Caught
-				fixture.KillHeld(c, s, trap.Release)
+				fixture.KillBlocked(c, s, trap.Release)
 				s.MustStart()
 				c.Eventually("the machine has what the rows say", func() error { return fixture.CheckHostsMatchRows(c) })
 				if has, runs := len(s.Containers.Roots()), len(s.Containers.Running()); has != wanted.instances || runs != wanted.running {
@@ -118,7 +118,7 @@ func TestRebuildIsAtomicAcrossCrashes(t *testing.T) {
 					_ = s.Run(c.Context(), "POST", "/1.0/instances/c1/rebuild", request)
 				}()
 				<-trap.Caught
-				fixture.KillHeld(c, s, trap.Release)
+				fixture.KillBlocked(c, s, trap.Release)
 				s.MustStart()
 				c.Eventually("the machine has what the rows say", func() error { return fixture.CheckHostsMatchRows(c) })
 				if after := s.Containers.Roots(); len(after) != 1 || slices.Equal(after, before) == rebuilt {

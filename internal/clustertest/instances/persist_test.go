@@ -34,7 +34,7 @@ func TestContainerRunsAfterACrashDuringPersist(t *testing.T) {
 			case err := <-done:
 				t.Fatalf("the request has not reached %s: %v", point, err)
 			}
-			fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+			fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 			c.Owner.MustStart()
 			<-done
 			c.require("v1", true)

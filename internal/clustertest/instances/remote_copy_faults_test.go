@@ -23,7 +23,7 @@ func TestInterruptedCopyToAnotherClusterLeavesNothing(t *testing.T) {
 		"the target is cancelled":   func(c clusterPair, _ func(), _ chan struct{}) { cancelRunning(c.target) },
 		"the source is killed":      func(c clusterPair, _ func(), _ chan struct{}) { c.Owner.Kill(); c.Owner.MustStart() },
 		"the target is killed": func(c clusterPair, _ func(), release chan struct{}) {
-			fixture.KillHeld(c.Cluster, c.target, release)
+			fixture.KillBlocked(c.Cluster, c.target, release)
 			c.target.MustStart()
 		},
 		"the network is partitioned": func(c clusterPair, _ func(), _ chan struct{}) {

@@ -45,7 +45,7 @@ func TestFirstRequestAfterACrashSucceeds(t *testing.T) {
 						}
 					}()
 					<-trap.Caught
-					fixture.KillHeld(c, s, trap.Release)
+					fixture.KillBlocked(c, s, trap.Release)
 					// The request arrives while the daemon's own start, if there is one, is still in progress.
 					s.Containers.FailOn(func(string, string) error {
 						time.Sleep(5 * time.Second)

@@ -54,7 +54,7 @@ func TestRestoreOnDirReusesOnlyTheFilesOfAStoppedContainer(t *testing.T) {
 					trap.Armed.Store(true)
 					go func() { _ = c.Run("PUT", "/c1", api.InstancePut{Restore: "old"}) }()
 					<-trap.Caught
-					fixture.KillHeld(cluster, c.Owner, trap.Release)
+					fixture.KillBlocked(cluster, c.Owner, trap.Release)
 					c.Owner.MustStart()
 				} else if c.MustRun("PUT", "/c1", api.InstancePut{Restore: "old"}); reuses {
 					fixture.Must(t, oneRoot())

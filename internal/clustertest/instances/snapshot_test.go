@@ -49,7 +49,7 @@ func TestRestoreLeavesTheOldOrTheNewStateAfterAnyFailure(t *testing.T) {
 					go func() { _ = c.Run("PUT", "/c1", api.InstancePut{Restore: "old"}) }()
 					<-trap.Caught
 					if crash {
-						fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+						fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 						c.Owner.MustStart()
 					} else {
 						close(trap.Release)
@@ -133,7 +133,7 @@ func TestSnapshotIsCompleteOrAbsentAfterAnyCrash(t *testing.T) {
 					}
 				}()
 				<-trap.Caught
-				fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+				fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 				c.Owner.MustStart()
 				c.RequireSnapshots("c1", want)
 			})
@@ -236,7 +236,7 @@ func TestInterruptedCopyLeavesNoSnapshots(t *testing.T) {
 		trap.Armed.Store(true)
 		go func() { _ = c.Run("POST", "", copyOf("c2")) }()
 		<-trap.Caught
-		fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+		fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 		c.Owner.MustStart()
 		c.RequireSnapshots("c1", "s")
 		if len(c.Owner.Containers.Roots()) != 2 {

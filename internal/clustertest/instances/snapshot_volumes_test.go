@@ -110,7 +110,7 @@ func (c groupFixture) interrupt(trap *fixture.Trap, crash bool, request func() e
 	go func() { done <- request() }()
 	<-trap.Caught
 	if crash {
-		fixture.KillHeld(c.Cluster, c.Owner, trap.Release)
+		fixture.KillBlocked(c.Cluster, c.Owner, trap.Release)
 		c.Owner.MustStart()
 	} else {
 		close(trap.Release)

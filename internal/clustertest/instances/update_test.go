@@ -112,7 +112,7 @@ func TestInterruptedLiveUpdateIsRolledBack(t *testing.T) {
 		if err := wantMounts(s, "a="+given)(); err != nil {
 			t.Error(err)
 		}
-		fixture.KillHeld(c, s, trap.Release)
+		fixture.KillBlocked(c, s, trap.Release)
 		s.MustStart()
 		c.Eventually("it has what its row says", wantMounts(s, ""))
 	})

@@ -152,7 +152,7 @@ func TestVolumeCopyInterruptedByACrashLeavesNothing(t *testing.T) {
 				trap.Armed.Store(true)
 				go func() { _ = m2.Run(c.Context(), "POST", fixture.CustomVolumes, copyOfData(false)) }()
 				<-trap.Caught
-				fixture.KillHeld(c, m2, trap.Release)
+				fixture.KillBlocked(c, m2, trap.Release)
 				m2.MustStart()
 				requireNoCopy(c, m2)
 				fixture.Must(t, m2.Run(c.Context(), "POST", fixture.CustomVolumes, copyOfData(false)))

@@ -115,7 +115,7 @@ func TestAddressChangeResumesAfterACrash(t *testing.T) {
 			mover.MustJoin(c.Servers()[0])
 			go mover.MoveTo(c.Context(), mover.Host+":9443", false)
 			<-hold.Caught
-			fixture.KillHeld(c, mover, hold.Release)
+			fixture.KillBlocked(c, mover, hold.Release)
 			mover.MustStart()
 			requireAddress(c, mover, mover.Host+":9443")
 		})

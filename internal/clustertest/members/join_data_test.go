@@ -222,7 +222,7 @@ func TestJoinWithDataSurvivesACrashAtEachStep(t *testing.T) {
 				m, done := newMerger(t, 1, clustertest.OnFailpoint(trap.Failpoint)), make(chan error)
 				go func() { done <- m.join() }()
 				<-trap.Caught
-				fixture.KillHeld(m.Cluster, m.server, trap.Release)
+				fixture.KillBlocked(m.Cluster, m.server, trap.Release)
 				<-done
 				m.server.MustStart()
 				m.requireOutcome()
@@ -261,7 +261,7 @@ func TestInterruptedImportKeepsTheServerFrozen(t *testing.T) {
 		go func() { done <- m.join() }()
 		<-trap.Caught
 		m.member.Kill()
-		fixture.KillHeld(m.Cluster, m.server, trap.Release)
+		fixture.KillBlocked(m.Cluster, m.server, trap.Release)
 		<-done
 		m.server.MustStart()
 		fixture.RequireMentions(t, m.server.Do(m.Context(), "POST", "/1.0/profiles", api.ProfilesPost{Name: "lost"}, nil), "accepts no changes")
@@ -308,7 +308,7 @@ func TestRepeatedJoinReportsWhatAnInterruptedOneHasLeft(t *testing.T) {
 		go func() { done <- m.join() }()
 		<-trap.Caught
 		fixture.LaunchOn(m.member, "db")
-		fixture.KillHeld(m.Cluster, m.server, trap.Release)
+		fixture.KillBlocked(m.Cluster, m.server, trap.Release)
 		<-done
 		m.server.MustStart()
 		m.Eventually("the join is complete", func() error { return fixture.CheckRunning(m.server, "web2") })

@@ -85,7 +85,7 @@ func killedAt(c *clustertest.Cluster, s *clustertest.Server, point, token string
 	s.MustStart()
 	go s.Join(c.Context(), token)
 	<-hold.Caught
-	fixture.KillHeld(c, s, hold.Release)
+	fixture.KillBlocked(c, s, hold.Release)
 	clustertest.OnFailpoint(nil)(s)
 	s.MustStart()
 }
@@ -104,7 +104,7 @@ func TestSameJoinWaitsUntilTheEarlierOneIsSettled(t *testing.T) {
 				go joiner.Join(c.Context(), token)
 				<-hold.Caught
 				c.Net.Isolate(joiner.Host, first.Host)
-				fixture.KillHeld(c, joiner, hold.Release)
+				fixture.KillBlocked(c, joiner, hold.Release)
 				clustertest.OnFailpoint(nil)(joiner)
 				joiner.MustStart()
 				wasMember := joiner.StaleView().Cluster().Enabled
@@ -130,7 +130,7 @@ func TestServerThatDoesNotKnowOfItsRemovalYetJoins(t *testing.T) {
 		removed := make(chan error, 1)
 		go func() { removed <- fixture.RemoveMember(c.Context(), first, joiner.Host, false) }()
 		<-hold.Caught
-		fixture.KillHeld(c, joiner, hold.Release)
+		fixture.KillBlocked(c, joiner, hold.Release)
 		if err := <-removed; err != nil {
 			t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ func TestJoinerKilledAtEachStepIsMemberOrNot(t *testing.T) {
 				done := make(chan error, 1)
 				go func() { done <- joiner.Join(c.Context(), token) }()
 				<-trap.Caught
-				fixture.KillHeld(c, joiner, trap.Release)
+				fixture.KillBlocked(c, joiner, trap.Release)
 				<-done
 				joiner.MustStart()
 				fixture.RequireCleanJoin(t, c, first, joiner, token)
@@ -91,7 +91,7 @@ func TestLeaderKilledAtEachStepOfAJoin(t *testing.T) {
 					go func() { done <- joiner.Join(c.Context(), token) }()
 					select {
 					case <-caught:
-						fixture.KillHeld(c, leader, release)
+						fixture.KillBlocked(c, leader, release)
 					case err := <-done:
 						armed.Store(false)
 						close(release)

@@ -177,7 +177,7 @@ func killAt(c *clustertest.Cluster, trap *fixture.Trap, by, victim *clustertest.
 	}
 	select {
 	case <-trap.Caught:
-		fixture.KillHeld(c, victim, trap.Release)
+		fixture.KillBlocked(c, victim, trap.Release)
 	case err := <-ended:
 		if trap.Armed.CompareAndSwap(true, false) && err == nil {
 			return
@@ -229,7 +229,7 @@ func TestLeaderKilledAtEachStepOfARemoval(t *testing.T) {
 					done := make(chan error, 1)
 					go func() { done <- fixture.RemoveMember(c.Context(), by, name, false) }()
 					awaitCaught(t, trap, done)
-					fixture.KillHeld(c, dead, trap.Release)
+					fixture.KillBlocked(c, dead, trap.Release)
 					if err := <-done; err != nil {
 						t.Fatal(err)
 					}

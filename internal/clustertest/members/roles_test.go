@@ -376,7 +376,7 @@ func TestEvacuationIsEndedWhoeverDies(t *testing.T) {
 				dead := runner
 				if who == "leader" {
 					dead = leader
-					fixture.KillHeld(c, leader, trap.Release)
+					fixture.KillBlocked(c, leader, trap.Release)
 				} else {
 					runner.Kill()
 					close(trap.Release)

@@ -88,7 +88,7 @@ func (c *evacuationCluster) interrupt(action, point, role, fault string) {
 			<-release
 			held.release <- map[bool]error{true: fixture.ErrCrash}[holder == victim.Host]
 		}()
-		fixture.KillHeld(c.Cluster, victim, release)
+		fixture.KillBlocked(c.Cluster, victim, release)
 	}
 	if fault == "reboot" { // and the member first comes up alone, with a replica that may lack the moves
 		victim.Containers.PowerCut()

@@ -379,7 +379,7 @@ func TestInterruptedEvacuationResumesByItself(t *testing.T) {
 		}
 		release := make(chan struct{})
 		go func() { <-release; held.release <- fixture.ErrCrash }()
-		fixture.KillHeld(c.Cluster, c.m2, release)
+		fixture.KillBlocked(c.Cluster, c.m2, release)
 		c.Advance(2 * time.Minute) // the leader would have ended any other evacuation
 		c.want(c.m2, "evacuating: c1*")
 		c.m2.MustStart()

@@ -42,7 +42,7 @@ func TestRestoreInterruptedAtEachStep(t *testing.T) {
 						}
 					}
 				}
-				fixture.KillHeld(c, fresh, trap.Release)
+				fixture.KillBlocked(c, fresh, trap.Release)
 				fresh.MustStart()
 				err := fresh.Restore(c.Context(), backup, "", fresh.Address())
 				if done != errors.Is(err, api.AlreadyClustered) || !done && err != nil {
@@ -176,7 +176,7 @@ func TestFollowerInterruptedAtEachStep(t *testing.T) {
 				trap := fixture.NewTrap(point)
 				c := recovered(t, trap)
 				all := c.Servers()
-				fixture.KillHeld(c, all[3], trap.Release)
+				fixture.KillBlocked(c, all[3], trap.Release)
 				all[3].MustStart()
 				requireFollows(t, c, all[2], all[3])
 				all[3].Stop()
@@ -211,7 +211,7 @@ func TestFollowerIsOvertakenByASecondRecovery(t *testing.T) {
 					c := recovered(t, trap)
 					all := c.Servers()
 					if crash {
-						fixture.KillHeld(c, all[3], trap.Release)
+						fixture.KillBlocked(c, all[3], trap.Release)
 					} else {
 						c.Net.Isolate("m4", "m3", "m5")
 						close(trap.Release)
@@ -260,7 +260,7 @@ func TestResetOfAFencedVoterInterruptedAtEachStep(t *testing.T) {
 					go func() { done <- reset(all[0]) }()
 				}
 				<-trap.Caught
-				fixture.KillHeld(c, all[0], trap.Release)
+				fixture.KillBlocked(c, all[0], trap.Release)
 				<-done
 				all[0].MustStart()
 				if point == lifecycle.PointResetCommitted {

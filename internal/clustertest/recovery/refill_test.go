@@ -313,7 +313,7 @@ func TestRefillIsWholeOrAbsentAfterACrash(t *testing.T) {
 				ended := make(chan error)
 				go func() { ended <- first() }()
 				<-trap.Caught
-				fixture.KillHeld(c.Cluster, s, trap.Release)
+				fixture.KillBlocked(c.Cluster, s, trap.Release)
 				<-ended
 				s.MustStart()
 				c.Advance(time.Minute) // every retry and cleanup is due

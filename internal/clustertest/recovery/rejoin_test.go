@@ -139,7 +139,7 @@ func TestReturnSurvivesACrashAtEachStep(t *testing.T) {
 				trap.Armed.Store(true)
 				go func() { done <- m2.Join(c.Context(), token) }()
 				<-trap.Caught
-				fixture.KillHeld(c, m2, trap.Release)
+				fixture.KillBlocked(c, m2, trap.Release)
 				<-done
 				m2.MustStart()
 				if err := m2.Join(c.Context(), token); err != nil && !errors.Is(err, api.AlreadyClustered) {

@@ -76,7 +76,7 @@ func TestMemberWhoseRejoinHasFailedReturnsByItself(t *testing.T) {
 				if crashes {
 					go m2.Join(c.Context(), token)
 					<-trap.Caught
-					fixture.KillHeld(c, m2, trap.Release)
+					fixture.KillBlocked(c, m2, trap.Release)
 					m2.MustStart()
 				} else if err := m2.Join(c.Context(), token); err == nil {
 					t.Fatal("it has joined without the leader")
@@ -109,7 +109,7 @@ func TestInterruptedRejoinIsRepeatedWithItsToken(t *testing.T) {
 				go m2.Join(c.Context(), token)
 				<-trap.Caught
 				c.Net.Isolate("m2", fresh[0].Host, fresh[1].Host, fresh[2].Host)
-				fixture.KillHeld(c, m2, trap.Release)
+				fixture.KillBlocked(c, m2, trap.Release)
 				c.Net.Heal()
 				trap.Armed.Store(false)
 				m2.MustStart()

@@ -78,8 +78,8 @@ type State struct {
 	Status    api.StatusCode
 	PID       int
 	StartedAt time.Time
-	// Held says that Hold has frozen the container, and Suspended that Resume would thaw it otherwise.
-	Held, Suspended bool
+	// FrozenByDaemon says that Hold has frozen the container, and Suspended that Resume would thaw it otherwise.
+	FrozenByDaemon, Suspended bool
 }
 
 // New returns the runtime of the containers in dir, which Start creates if it is missing.
@@ -463,8 +463,8 @@ func (r *Runtime) State(name string) (State, error) {
 		return State{}, err
 	case g.frozen():
 		// Release and Resume thaw before they remove their marks, so without a mark only a second look tells who has frozen it.
-		s.Held, s.Suspended = r.marked(name, heldFile), r.marked(name, suspendedFile)
-		if s.Held || s.Suspended || g.frozen() {
+		s.FrozenByDaemon, s.Suspended = r.marked(name, heldFile), r.marked(name, suspendedFile)
+		if s.FrozenByDaemon || s.Suspended || g.frozen() {
 			s.Status = api.Frozen
 		}
 	}

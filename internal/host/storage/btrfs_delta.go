@@ -31,8 +31,8 @@ const (
 
 func (d *btrfsDriver) ConfinesDeltas() bool { return true }
 
-// Lineage is a hash of the paths of the nested subvolumes. A stream applies to any base with the same files and subvolumes.
-func (d *btrfsDriver) Lineage(_ context.Context, p Pool, v Volume) (string, error) {
+// BaseID is a hash of the paths of the nested subvolumes. A stream applies to any base with the same files and subvolumes.
+func (d *btrfsDriver) BaseID(_ context.Context, p Pool, v Volume) (string, error) {
 	var header btrfsHeader
 	if !isSubvolumeRoot(v.pathIn(d.root(p))) {
 		return "", nil
@@ -46,12 +46,12 @@ func (d *btrfsDriver) Lineage(_ context.Context, p Pool, v Volume) (string, erro
 }
 
 // CanSendDelta is false for a plain directory that an administrator has copied into the pool.
-func (d *btrfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, lineage string, v Volume) (bool, error) {
+func (d *btrfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, baseID string, v Volume) (bool, error) {
 	if ok := isSubvolumeRoot(v.pathIn(d.root(p))); !ok || base == nil {
 		return ok, nil
 	}
-	own, err := d.Lineage(ctx, p, *base)
-	return own != "" && own == lineage, err
+	own, err := d.BaseID(ctx, p, *base)
+	return own != "" && own == baseID, err
 }
 
 // Adopt takes a snapshot, which flushes only this volume, and reports no writeback errors.

@@ -40,7 +40,7 @@ func TestConformanceMoveToTheHolderRunsBesideReplication(t *testing.T) {
 		in := Incoming{Checkpoint: true, Disposable: true, Targets: []Target{target}, Retention: retention}
 		firstRequest := opBegin
 		if a.Driver == b.Driver && m.AtomicSnapshots(a) {
-			firstRequest = opLineage
+			firstRequest = opBaseID
 		}
 		for _, op := range []string{firstRequest, opCompare} {
 			before := last

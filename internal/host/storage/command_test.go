@@ -544,11 +544,11 @@ func TestCommandsOfZFSForInstances(t *testing.T) {
 	// The deleted volumes of an earlier release are swept too.
 	const all = "zfs list -H -d 3 -t filesystem,volume,snapshot -o name local"
 	const clones = "zfs list -H -d 3 -t filesystem,volume,snapshot -o name,clones local"
-	const lineage = "zfs list -H -p -d 1 -t filesystem,volume,snapshot -s createtxg -o name,origin,written,clones,userrefs "
+	const listUse = "zfs list -H -p -d 1 -t filesystem,volume,snapshot -s createtxg -o name,origin,written,clones,userrefs "
 	r.answers[clones] = "local/deleted\t-\nlocal/deleted/77\t-\nlocal/deleted/77@unpacked\tlocal/containers/2\n" +
 		"local/deleted/78\t-\nlocal/deleted/78@unpacked\t\n"
 	must(t, deleteError(t, d, p, one))
-	r.requireCalls(t, all, clones, lineage+"local/deleted/78", "zfs destroy -r local/deleted/78")
+	r.requireCalls(t, all, clones, listUse+"local/deleted/78", "zfs destroy -r local/deleted/78")
 	r.answers[all] = "local/containers/2\n"
 	r.answers["zfs get -H -s local"] = "m2-id1\n"
 	requireError(t, deleteError(t, d, p, two), api.Conflict, "does not belong to the pool")

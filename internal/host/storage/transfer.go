@@ -122,10 +122,10 @@ type DeltaStreamer interface {
 	Snapshotter
 	// ConfinesDeltas reports whether ReceiveDelta honors its limits and is safe for a hostile stream.
 	ConfinesDeltas() bool
-	// Lineage identifies a snapshot as the base of a stream.
-	Lineage(ctx context.Context, p Pool, v Volume) (string, error)
-	// CanSendDelta reports whether the stream from base to v applies to a copy of base with this Lineage.
-	CanSendDelta(ctx context.Context, p Pool, base *Volume, lineage string, v Volume) (bool, error)
+	// BaseID identifies a snapshot as the base of a stream.
+	BaseID(ctx context.Context, p Pool, v Volume) (string, error)
+	// CanSendDelta reports whether the stream from base to v applies to a copy of base with this BaseID.
+	CanSendDelta(ctx context.Context, p Pool, base *Volume, baseID string, v Volume) (bool, error)
 	// SendDelta writes that stream. scratch is an unused name for a volume, which the Manager deletes afterwards.
 	SendDelta(ctx context.Context, p Pool, base *Volume, v, scratch Volume, w io.Writer) error
 	// ReceiveDelta creates the temporary volume work from base and a stream.
@@ -176,8 +176,8 @@ type stateRef struct {
 
 // The operations of a request. The receiver answers each with a response.
 const (
-	opLineage = "lineage" // return the Lineage of Base
-	opImage   = "image"   // capture the image as a base, and return its digest as the Lineage
+	opBaseID  = "lineage" // return the BaseID of Base
+	opImage   = "image"   // capture the image as a base, and return its digest as the BaseID
 	opIndex   = "index"   // send the index of Base
 	opNative  = "native"  // start State from Base and the native stream that follows
 	opBegin   = "begin"   // start State as a copy of Base; a block volume has Size
@@ -202,7 +202,7 @@ type request struct {
 }
 
 type response struct {
-	Lineage string `json:"lineage,omitempty"`
+	BaseID string `json:"lineage,omitempty"`
 }
 
 // usePools is usePool for several pools, which may repeat.

@@ -113,7 +113,7 @@ func (s *sender) sendFromImage(ctx context.Context, o *outgoing, v Volume, state
 	if err := s.conn.Receive(&remote); err != nil {
 		return err
 	}
-	if image.digest == "" || image.digest != remote.Lineage {
+	if image.digest == "" || image.digest != remote.BaseID {
 		return errNotNative
 	}
 	return s.sendStream(ctx, o, d.(DeltaStreamer), sendBase{stateRef: stateRef{Image: true}, local: &image.Volume}, v, state)

@@ -59,11 +59,11 @@ func (s *sender) sendNative(ctx context.Context, o *outgoing, v Volume, state st
 		if err != nil || !found {
 			return cmp.Or(err, errNotNative)
 		}
-		if remote, err = s.call(request{Op: opLineage, Target: o.position, Base: o.base.stateRef}); err != nil {
+		if remote, err = s.call(request{Op: opBaseID, Target: o.position, Base: o.base.stateRef}); err != nil {
 			return err
 		}
 	}
-	if ok, err := streamer.CanSendDelta(ctx, o.Pool, base, remote.Lineage, v); err != nil || !ok {
+	if ok, err := streamer.CanSendDelta(ctx, o.Pool, base, remote.BaseID, v); err != nil || !ok {
 		return cmp.Or(err, errNotNative)
 	}
 	return s.sendStream(ctx, o, streamer, o.base, v, state)

@@ -223,12 +223,12 @@ func (r *receiver) handle(ctx context.Context, t *incoming, req request) (answer
 	case req.Op == opResend && !r.Untrusted && t.offer.has(req.State.Snapshot):
 		t.wanted[req.State.Snapshot] = true
 		return answer, nil
-	case req.Op == opLineage && native && base != nil:
-		answer.Lineage, err = streamer.Lineage(ctx, t.Pool, *base)
+	case req.Op == opBaseID && native && base != nil:
+		answer.BaseID, err = streamer.BaseID(ctx, t.Pool, *base)
 		return answer, err
 	case req.Op == opImage && t.offer.Image && t.image == nil:
 		t.image = r.newImageBase(ctx, t.driver, t.Pool, ImageVolume(t.Volume.Image))
-		return response{Lineage: t.image.digest}, nil
+		return response{BaseID: t.image.digest}, nil
 	case req.Op == opIndex && base != nil:
 		return answer, r.sendIndex(ctx, t, *base)
 	case req.Op == opNative && native && !req.Base.Seed && r.start(ctx, t, req.State):

@@ -153,8 +153,8 @@ func (d *zfsDriver) reclaimChain(ctx context.Context, p Pool, first string) erro
 	return errors.Join(failures...)
 }
 
-// A lineage is what decides whether a dataset can be destroyed.
-type lineage struct {
+// A datasetUse is what decides whether a dataset can be destroyed.
+type datasetUse struct {
 	origins   []string // the dataset of which it is a clone, if any
 	modified  bool     // since its latest snapshot
 	snapshots []string // oldest first
@@ -162,7 +162,7 @@ type lineage struct {
 	held      string   // a snapshot with a hold, if any
 }
 
-func (d *zfsDriver) lineageOf(ctx context.Context, dataset string) (l lineage, err error) {
+func (d *zfsDriver) useOf(ctx context.Context, dataset string) (l datasetUse, err error) {
 	listing, err := d.run(ctx, "zfs", "list", "-H", "-p", "-d", "1", "-t", "filesystem,volume,snapshot", "-s", "createtxg",
 		"-o", "name,origin,written,clones,userrefs", dataset)
 	for line := range strings.Lines(listing) {
@@ -194,7 +194,7 @@ func (d *zfsDriver) lineageOf(ctx context.Context, dataset string) (l lineage, e
 // reclaim destroys a deleted volume or, if it has clones, frees the data written since its last snapshot. It returns the datasets
 // that may have become reclaimable. fresh says that the volume has just been deleted, which allows its promotion.
 func (d *zfsDriver) reclaim(ctx context.Context, p Pool, name string, fresh bool) (affected []string, err error) {
-	l, err := d.lineageOf(ctx, name)
+	l, err := d.useOf(ctx, name)
 	switch {
 	case err != nil:
 		return nil, err

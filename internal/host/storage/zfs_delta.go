@@ -23,7 +23,7 @@ func (d *zfsDriver) origin(ctx context.Context, p Pool, v Volume) (string, error
 	return origin, err
 }
 
-func (d *zfsDriver) Lineage(ctx context.Context, p Pool, v Volume) (string, error) {
+func (d *zfsDriver) BaseID(ctx context.Context, p Pool, v Volume) (string, error) {
 	origin, err := d.origin(ctx, p, v)
 	if origin == "" {
 		return "", err
@@ -49,12 +49,12 @@ func (d *zfsDriver) sendArgs(ctx context.Context, p Pool, base *Volume, v Volume
 }
 
 // CanSendDelta asks ZFS whether base is an ancestor of v, which it is not after the restore of an older snapshot.
-func (d *zfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, lineage string, v Volume) (bool, error) {
+func (d *zfsDriver) CanSendDelta(ctx context.Context, p Pool, base *Volume, baseID string, v Volume) (bool, error) {
 	args, err := d.sendArgs(ctx, p, base, v)
 	if args == nil || base == nil {
 		return args != nil, err
 	}
-	if own, err := d.property(ctx, args[2], "guid"); err != nil || own != lineage {
+	if own, err := d.property(ctx, args[2], "guid"); err != nil || own != baseID {
 		return false, err
 	}
 	_, err = d.run(ctx, "zfs", append([]string{"send", "-n", "-v"}, args...)...)

@@ -135,7 +135,7 @@ func addNICs(networks map[string]network.ACLNetwork, view *state.View, i *state.
 // addressesOf includes the former addresses that a running container may still use.
 func addressesOf(e *state.Endpoint) []netip.Addr {
 	var addresses []netip.Addr
-	for _, text := range append([]string{e.IPv4, e.IPv6}, strings.Fields(e.Held)...) {
+	for _, text := range append([]string{e.IPv4, e.IPv6}, strings.Fields(e.Reserved)...) {
 		if a, err := netip.ParseAddr(text); err == nil {
 			addresses = append(addresses, a)
 		}

@@ -65,8 +65,8 @@ type container struct {
 	// passedAt is the time of the latest probe that has passed.
 	passedAt time.Time
 	backoff  backoff
-	// onTrial says that failed probes do not end the status "starting"; see BeginTrial.
-	onTrial bool
+	// onProbation says that failed probes do not end the status "starting"; see BeginProbation.
+	onProbation bool
 	// changed is closed and replaced when the check or the status changes.
 	changed chan struct{}
 }
@@ -120,16 +120,16 @@ func (m *Monitor) Follow(run context.Context, id string, check Check) {
 	m.cfg.Spawn(func(context.Context) { m.runProbes(ctx, id, check) })
 }
 
-// BeginTrial keeps a container "starting" until a probe passes or end is called, because the caller has a timeout of its own.
-func (m *Monitor) BeginTrial(id string) (end func()) {
+// BeginProbation keeps a container "starting" until a probe passes or end is called, because the caller has a timeout of its own.
+func (m *Monitor) BeginProbation(id string) (end func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := m.get(id)
-	c.onTrial = true
+	c.onProbation = true
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		c.onTrial = false
+		c.onProbation = false
 	}
 }
 
@@ -205,7 +205,7 @@ func (m *Monitor) record(ctx context.Context, id, failure string, paused bool, d
 	}
 	c, now := m.byID[id], time.Now()
 	before := c.verdict.Status
-	if c.onTrial {
+	if c.onProbation {
 		c.verdict.countsFrom = now.Add(c.check.Interval)
 	}
 	if paused {

@@ -80,7 +80,7 @@ func (h *host) bootEvent(view *state.View, i *state.Instance) eventKind {
 	case isEvacuated(view, i), h.mayHaveLeft(i.ID), view.AwaitsStartAfterPromotion(i):
 	case !autostart:
 		return eventStopped
-	case !i.Held && (record == nil || !record.Requested):
+	case !i.AutostartSuspended && (record == nil || !record.Requested):
 		return eventWanted
 	}
 	return ""

@@ -90,7 +90,7 @@ func (e Exec) checkRunning(i *state.Instance) error {
 // requireRunning is checkRunning for a known state. A container that is frozen only for a copy counts as running.
 func requireRunning(i *state.Instance, now runtime.State) error {
 	switch {
-	case now.Held:
+	case now.FrozenByDaemon:
 	case now.Status == api.Frozen:
 		return errFrozen(i)
 	case now.Status != api.Running:

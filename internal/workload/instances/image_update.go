@@ -24,7 +24,7 @@ type ImageUpdateTask func(ctx context.Context, progress Progress) (api.InstanceU
 func (s *Service) PrepareImageUpdate(
 	view *raftstore.View, i *state.Instance, post api.InstanceUpdatePost, by *api.EventRequestor,
 ) (ImageUpdateTask, error) {
-	timeout, err := trialTimeout(post.Timeout)
+	timeout, err := probationTimeout(post.Timeout)
 	if err = cmp.Or(err, api.CheckKillAfter(post.KillAfter), checkUpdatable(view.View, i)); err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func (u *imageUpdate) execute(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(u.op.forced, cancel)()
-	if _, err := u.settleUpdate(); err != nil { // an image that is still on trial must not count as the present one
+	if _, err := u.settleUpdate(); err != nil { // an image that is still on probation must not count as the present one
 		return err
 	}
 	_, i, err := u.loadForReplacement(ctx)
@@ -201,7 +201,7 @@ func (u *imageUpdate) pauseRounds(ctx context.Context) (err error) {
 	return err
 }
 
-// switchOver stops the container, takes the snapshot, and puts the new root volume on trial.
+// switchOver stops the container, takes the snapshot, and puts the new root volume on probation.
 func (u *imageUpdate) switchOver(ctx context.Context) error {
 	if err := u.pauseRounds(ctx); err != nil {
 		return err

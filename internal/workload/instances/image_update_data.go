@@ -104,7 +104,7 @@ func checkOutdatedCopy(ctx context.Context, i *state.Instance, rootDir, nextDir 
 }
 
 // checkHiddenProgram fails with api.Conflict if a disk would hide code that the new image changes. The former code on that disk
-// would run, and pass the trial.
+// would run, and pass the probation.
 func checkHiddenProgram(ctx context.Context, view *state.View, i *state.Instance, rootDir, nextDir string) error {
 	config, devices := view.Expand(i)
 	var points []string

@@ -88,7 +88,7 @@ const (
 	stepComplete      step = "complete"       // mark an instance as created whose row is older than its container
 	stepDelete        step = "delete"         // finish a deletion, or undo a creation
 	stepFinishRebuild step = "finish rebuild" // delete the unused root volume
-	stepSettleUpdate  step = "settle update"  // commit or roll back an image update that its request has left on trial
+	stepSettleUpdate  step = "settle update"  // commit or roll back an image update that its request has left on probation
 	stepArrive        step = "arrive"         // start the container of a move, and finish or roll back that move
 	stepActivate      step = "activate"       // create the volumes of a promoted instance from its replica
 	stepEvacuate      step = "evacuate"       // stop the container, and keep the desired state
@@ -190,7 +190,7 @@ func planMove(d desired, o observed) step {
 	return stepNone
 }
 
-// planUpdate neither restarts a version that is on trial nor records its exit, because the former version is to run in its place.
+// planUpdate neither restarts a version that is on probation nor records its exit, because the former version is to run in its place.
 func planUpdate(d desired, o observed) step {
 	if next := planContainer(d, o); !next.needsStore() && next != stepNone && next != stepAwaitData {
 		return next

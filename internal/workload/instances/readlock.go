@@ -142,7 +142,7 @@ func (h *host) awaitThaw(ctx context.Context, i *state.Instance) (now runtime.St
 			return now, nil, err
 		}
 		now, err = h.cfg.Runtime.State(i.ID)
-		if err == nil && !now.Held {
+		if err == nil && !now.FrozenByDaemon {
 			return now, entered, nil
 		}
 		entered()

@@ -37,7 +37,7 @@ type runner struct {
 	// database is the ID of the database at the last decision.
 	database  string
 	config    appliedConfig
-	trial     trialResult          // of the last image update
+	probation probationResult      // of the last image update
 	lastError controller.LastError // of the reconciliation
 	retry     *time.Timer
 }

@@ -91,7 +91,7 @@ func (s Status) state(ctx context.Context, view *state.View, i *state.Instance, 
 		return unknownState
 	}
 	if _, replicated := view.Replication(i.ID); replicated && out.StatusCode == api.Frozen { // a round's freeze is not shown
-		if now, err := s.cfg.Runtime.State(i.ID); err == nil && (now.Held || now.Status == api.Running) {
+		if now, err := s.cfg.Runtime.State(i.ID); err == nil && (now.FrozenByDaemon || now.Status == api.Running) {
 			out.StatusCode = api.Running
 		}
 	}

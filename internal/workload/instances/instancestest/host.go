@@ -434,7 +434,7 @@ func (m *Host) State(name string) (runtime.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if c, ok := m.containers[name]; ok && c.status != api.Stopped {
-		return runtime.State{Status: c.status, PID: 1, Held: c.status == api.Frozen && m.held[name]}, nil
+		return runtime.State{Status: c.status, PID: 1, FrozenByDaemon: c.status == api.Frozen && m.held[name]}, nil
 	}
 	return runtime.State{Status: api.Stopped}, nil
 }

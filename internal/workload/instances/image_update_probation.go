@@ -14,25 +14,25 @@ import (
 	"incusd/internal/workload/health"
 )
 
-// An update is on trial from the switch of the root volume until it is committed or rolled back. Only a run that this daemon has
-// seen working commits it, so the reconciler rolls back any trial that it finds interrupted.
+// An update is on probation from the switch of the root volume until it is committed or rolled back. Only a run that this daemon has
+// seen working commits it, so the reconciler rolls back any probation that it finds interrupted.
 
 const (
-	// trialSettleTime is how long a new version without a health check must run.
-	trialSettleTime = 10 * time.Second
+	// probationSettleTime is how long a new version without a health check must run.
+	probationSettleTime = 10 * time.Second
 	// The default and the bounds of the time in which a new version must become healthy.
-	defaultTrialTimeout = 10 * time.Minute
-	minTrialTimeout     = 15 * time.Second
-	maxTrialTimeout     = 24 * time.Hour
+	defaultProbationTimeout = 10 * time.Minute
+	minProbationTimeout     = 15 * time.Second
+	maxProbationTimeout     = 24 * time.Hour
 )
 
-// trialTimeout validates the timeout of a request.
-func trialTimeout(seconds int) (time.Duration, error) {
-	least, most := int(minTrialTimeout.Seconds()), int(maxTrialTimeout.Seconds())
+// probationTimeout validates the timeout of a request.
+func probationTimeout(seconds int) (time.Duration, error) {
+	least, most := int(minProbationTimeout.Seconds()), int(maxProbationTimeout.Seconds())
 	if seconds != 0 && (seconds < least || seconds > most) {
 		return 0, api.Errorf(api.BadRequest, "Invalid timeout %d", seconds).WithHint("use %d to %d seconds", least, most)
 	}
-	return cmp.Or(time.Duration(seconds)*time.Second, defaultTrialTimeout), nil
+	return cmp.Or(time.Duration(seconds)*time.Second, defaultProbationTimeout), nil
 }
 
 // try runs the new version, and commits or rolls back the update. A stopped instance is committed without a start.
@@ -45,9 +45,9 @@ func (u *imageUpdate) try(ctx context.Context) error {
 	u.health.Forget(u.id)
 	failure := ""
 	if i.Running {
-		failure = u.runTrial(ctx, view, i)
+		failure = u.runProbation(ctx, view, i)
 	}
-	u.trial = trialResult{root: u.root, failure: failure, run: u.run}
+	u.probation = probationResult{root: u.root, failure: failure, run: u.run}
 	if err := u.cfg.Failpoint.At(PointUpdateTried); err != nil {
 		return err
 	}
@@ -89,9 +89,9 @@ func (u *imageUpdate) explainRollback(ctx context.Context) error {
 
 // observeFormer returns the state of the former version as the predicate of a sentence.
 func (u *imageUpdate) observeFormer(ctx context.Context, i *state.Instance) string {
-	ctx, cancel := context.WithTimeout(ctx, minTrialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, minProbationTimeout)
 	defer cancel()
-	switch outcome, err := u.health.Await(ctx, i.ID, trialSettleTime); {
+	switch outcome, err := u.health.Await(ctx, i.ID, probationSettleTime); {
 	case err != nil:
 		return "has been started, but is not known to work yet"
 	case outcome == health.Healthy:
@@ -105,10 +105,10 @@ func (u *imageUpdate) observeFormer(ctx context.Context, i *state.Instance) stri
 	return "is not running"
 }
 
-// runTrial starts the new version, and returns why it does not work; nothing if it does.
-func (u *imageUpdate) runTrial(ctx context.Context, view *state.View, i *state.Instance) (failure string) {
+// runProbation starts the new version, and returns why it does not work; nothing if it does.
+func (u *imageUpdate) runProbation(ctx context.Context, view *state.View, i *state.Instance) (failure string) {
 	u.report("Starting the new version")
-	defer u.health.BeginTrial(u.id)() // a migration of its data may take longer than the check allows for a start
+	defer u.health.BeginProbation(u.id)() // a migration of its data may take longer than the check allows for a start
 	err := u.start(u.ctx, view, i, "restarted", nil)
 	if err != nil {
 		return "the new version did not start: " + api.AsError(err).Message
@@ -116,7 +116,7 @@ func (u *imageUpdate) runTrial(ctx context.Context, view *state.View, i *state.I
 	u.report(fmt.Sprintf("Waiting up to %v for the new version to become healthy", u.timeout))
 	waiting, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
-	outcome, err := u.health.Await(waiting, u.id, trialSettleTime)
+	outcome, err := u.health.Await(waiting, u.id, probationSettleTime)
 	switch {
 	case u.op.forced.Err() != nil || u.shuttingDown.Load():
 		return "the instance was stopped"
@@ -139,16 +139,16 @@ func (u *imageUpdate) runTrial(ctx context.Context, view *state.View, i *state.I
 	return ""
 }
 
-// A trialResult is the verdict on a new root volume, which the runner keeps until the store has it.
-type trialResult struct {
+// A probationResult is the verdict on a new root volume, which the runner keeps until the store has it.
+type probationResult struct {
 	root    string
 	failure string
 	// run is the run that has been tried; nil for a stopped instance.
 	run *run
 }
 
-// failureOf returns why the root volume that is on trial must be rolled back; nothing if it is to be committed.
-func (t trialResult) failureOf(root string, current *run) string {
+// failureOf returns why the root volume that is on probation must be rolled back; nothing if it is to be committed.
+func (t probationResult) failureOf(root string, current *run) string {
 	switch {
 	case t.root != root:
 		return "it was interrupted"
@@ -160,19 +160,19 @@ func (t trialResult) failureOf(root string, current *run) string {
 	return ""
 }
 
-// settleUpdate commits an update that is on trial, or rolls it back and starts the former version. It returns the reason for a
+// settleUpdate commits an update that is on probation, or rolls it back and starts the former version. It returns the reason for a
 // rollback. Only the daemon's exit interrupts it.
 func (r *runner) settleUpdate() (failure string, err error) {
 	ctx, cancel := context.WithTimeout(r.ctx, operationTimeout)
 	defer cancel()
 	view, i, err := r.loadLinearizably(ctx)
 	if err != nil || i.Operation().Kind != state.OperationImageUpdate {
-		return r.trial.failure, err
+		return r.probation.failure, err
 	}
 	body := state.InstanceImageUpdate{ID: i.ID, Generation: i.Generation, Step: state.UpdateCommit, Root: i.Root()}
-	failure = r.trial.failureOf(i.Root(), r.run)
+	failure = r.probation.failureOf(i.Root(), r.run)
 	if failure != "" {
-		r.trial = trialResult{root: i.Root(), failure: failure}
+		r.probation = probationResult{root: i.Root(), failure: failure}
 		failure += savedVolumes(view, i)
 		body.Step, body.Failure = state.UpdateRollBack, failure
 		admit, err := r.sessions.closeAll(ctx, r.id)

@@ -9,52 +9,52 @@ import (
 	"incusd/internal/state"
 )
 
-// A Lineage says from which recoveries of the cluster a local database comes. Each recovery begins a new incarnation of the
+// An Ancestry says from which recoveries of the cluster a local database comes. Each recovery begins a new incarnation of the
 // cluster. Members of an earlier incarnation are fenced, because their entries may differ from those of the
-// recovered cluster. Both ends of each connection send their lineage.
-type Lineage struct {
+// recovered cluster. Both ends of each connection send their ancestry.
+type Ancestry struct {
 	// Incarnation is 1 before the first recovery, and one more after each. It is 0 for a local database that is still empty.
 	Incarnation int `json:"incarnation,omitempty"`
 	// Recovery is the ID of the recovery that began this incarnation; empty for the first incarnation.
 	Recovery string `json:"recovery,omitempty"`
 	// Before has the IDs of the recoveries that began the incarnations before this one, latest first, as far back as
 	// they are remembered. The number of an incarnation only says how often a cluster was recovered. These IDs say
-	// from which lineage it comes.
+	// from which ancestry it comes.
 	Before []string `json:"before,omitempty"`
 }
 
-// A relation says how another lineage relates to one's own.
+// A relation says how another ancestry relates to one's own.
 type relation int
 
 const (
-	lineageSame relation = iota
-	// lineageOlder means that a recovery, which is known here, has ended the other lineage.
-	lineageOlder
-	// lineageNewer means that the other lineage comes from this one, by recoveries that are not known here.
-	lineageNewer
-	// lineageDiverged means that neither lineage comes from the other, or that this cannot be found out.
-	lineageDiverged
+	ancestrySame relation = iota
+	// ancestryOlder means that a recovery, which is known here, has ended the other ancestry.
+	ancestryOlder
+	// ancestryNewer means that the other ancestry comes from this one, by recoveries that are not known here.
+	ancestryNewer
+	// ancestryDiverged means that neither ancestry comes from the other, or that this cannot be found out.
+	ancestryDiverged
 )
 
-// relationOf returns the relation of other to l. An empty local database is lineageSame with every lineage, because it
+// relationOf returns the relation of other to l. An empty local database is ancestrySame with every ancestry, because it
 // has nothing that could differ.
-func (l Lineage) relationOf(other Lineage) relation {
+func (l Ancestry) relationOf(other Ancestry) relation {
 	switch {
 	case l.Incarnation == 0, other.Incarnation == 0:
-		return lineageSame
+		return ancestrySame
 	case other.Incarnation < l.Incarnation && l.descendsFrom(other):
-		return lineageOlder
+		return ancestryOlder
 	case other.Incarnation > l.Incarnation && other.descendsFrom(l):
-		return lineageNewer
+		return ancestryNewer
 	case other.Incarnation == l.Incarnation && other.Recovery == l.Recovery:
-		return lineageSame
+		return ancestrySame
 	}
-	return lineageDiverged
+	return ancestryDiverged
 }
 
-// descendsFrom reports whether l is known to come from other, which is of an earlier incarnation. All lineages of a
+// descendsFrom reports whether l is known to come from other, which is of an earlier incarnation. All ancestries of a
 // cluster come from its first incarnation.
-func (l Lineage) descendsFrom(other Lineage) bool {
+func (l Ancestry) descendsFrom(other Ancestry) bool {
 	if other.Incarnation == 1 {
 		return true
 	}
@@ -64,18 +64,18 @@ func (l Lineage) descendsFrom(other Lineage) bool {
 
 // acceptsRemovalFrom reports whether a removal announced by a member of other is valid for a local database of l. It is
 // not valid if a recovery may have ended other, or if other has diverged. A local database of the first incarnation
-// accepts it from every lineage, because all of them come from the first.
-func (l Lineage) acceptsRemovalFrom(other Lineage) bool {
+// accepts it from every ancestry, because all of them come from the first.
+func (l Ancestry) acceptsRemovalFrom(other Ancestry) bool {
 	if l.Incarnation <= 1 {
 		return true
 	}
 	k := l.relationOf(other)
-	return other.Incarnation != 0 && (k == lineageSame || k == lineageNewer)
+	return other.Incarnation != 0 && (k == ancestrySame || k == ancestryNewer)
 }
 
-// LineageOf returns the lineage of the state in view.
-func LineageOf(view *state.View) Lineage {
-	l := Lineage{Incarnation: view.Cluster().Incarnation}
+// AncestryOf returns the ancestry of the state in view.
+func AncestryOf(view *state.View) Ancestry {
+	l := Ancestry{Incarnation: view.Cluster().Incarnation}
 	began := make(map[int]string)
 	for _, r := range view.Recoveries() {
 		began[r.Incarnation] = r.ID
@@ -87,15 +87,15 @@ func LineageOf(view *state.View) Lineage {
 	return l
 }
 
-// lineage returns the local database's lineage. While the tables are empty, it is the incarnation that was recorded before.
-func (s *Store) lineage() Lineage {
-	if l := LineageOf(s.fsm.state.View()); l.Incarnation != 0 {
+// ancestry returns the local database's ancestry. While the tables are empty, it is the incarnation that was recorded before.
+func (s *Store) ancestry() Ancestry {
+	if l := AncestryOf(s.fsm.state.View()); l.Incarnation != 0 {
 		return l
 	}
-	return Lineage{Incarnation: s.cfg.Incarnation}
+	return Ancestry{Incarnation: s.cfg.Incarnation}
 }
 
-// fencedBy returns the refusal for a member of an earlier lineage. It names the latest recovery in view.
+// fencedBy returns the refusal for a member of an earlier ancestry. It names the latest recovery in view.
 func fencedBy(view *state.View) *api.Error {
 	r, ok := view.Recovery()
 	if !ok {
@@ -105,8 +105,8 @@ func fencedBy(view *state.View) *api.Error {
 		r.Name, r.At.Format(time.RFC3339), r.Incarnation)
 }
 
-// refuseSplitBrain returns the refusal for a member of a diverged lineage.
-func refuseSplitBrain(own Lineage, view *state.View, other Lineage) *api.Error {
+// refuseSplitBrain returns the refusal for a member of a diverged ancestry.
+func refuseSplitBrain(own Ancestry, view *state.View, other Ancestry) *api.Error {
 	here := own.String()
 	if r, ok := view.Recovery(); ok {
 		here = fmt.Sprintf("%s, from the replica of %q at %s", own, r.Name, r.At.Format(time.RFC3339))
@@ -115,39 +115,39 @@ func refuseSplitBrain(own Lineage, view *state.View, other Lineage) *api.Error {
 		WithHint("both clusters keep running with their data; choose one, copy what you need from the other, and shut that one down: see docs/how-to/quorum-loss.md")
 }
 
-// checkLineage decides about a connection between this member and another one that it knows. newer is set if the
-// other lineage is newer, so that this member must stop. In a split brain both sides only refuse each other, because
+// checkAncestry decides about a connection between this member and another one that it knows. newer is set if the
+// other ancestry is newer, so that this member must stop. In a split brain both sides only refuse each other, because
 // the administrator must decide which of them continues.
-func checkLineage(own Lineage, view *state.View, other Lineage) (refusal *api.Error, newer bool) {
+func checkAncestry(own Ancestry, view *state.View, other Ancestry) (refusal *api.Error, newer bool) {
 	switch own.relationOf(other) {
-	case lineageOlder:
+	case ancestryOlder:
 		return fencedBy(view), false
-	case lineageNewer:
+	case ancestryNewer:
 		return api.Errorf(api.MemberFenced, "The cluster was recovered as incarnation %d without this member, which is at incarnation %d",
 			other.Incarnation, own.Incarnation), true
-	case lineageDiverged:
+	case ancestryDiverged:
 		return refuseSplitBrain(own, view, other), false
 	}
 	return nil, false
 }
 
-func (l Lineage) String() string {
+func (l Ancestry) String() string {
 	if l.Recovery == "" {
 		return fmt.Sprintf("incarnation %d", l.Incarnation)
 	}
 	return fmt.Sprintf("incarnation %d, recovery %.8s", l.Incarnation, l.Recovery)
 }
 
-// RefusedByNewer reports whether err is a refusal by a member of a later lineage than own. That member has proved its
+// RefusedByNewer reports whether err is a refusal by a member of a later ancestry than own. That member has proved its
 // key.
-func RefusedByNewer(err error, own Lineage) bool {
+func RefusedByNewer(err error, own Ancestry) bool {
 	var refused *refusedError
-	return errors.As(err, &refused) && own.relationOf(refused.Lineage) == lineageNewer
+	return errors.As(err, &refused) && own.relationOf(refused.Ancestry) == ancestryNewer
 }
 
 // RefusedAsRemoved reports whether err is a refusal by a member that knows this server to be removed. That member has
-// proved its key, and a removal announced by its lineage is valid for own.
-func RefusedAsRemoved(err error, own Lineage) bool {
+// proved its key, and a removal announced by its ancestry is valid for own.
+func RefusedAsRemoved(err error, own Ancestry) bool {
 	var refused *refusedError
-	return errors.As(err, &refused) && refused.Removed != nil && own.acceptsRemovalFrom(refused.Lineage)
+	return errors.As(err, &refused) && refused.Removed != nil && own.acceptsRemovalFrom(refused.Ancestry)
 }
