@@ -42,8 +42,6 @@ type App struct {
 	OnProgress func(progress string)
 	// OmitHints suppresses the hints below error messages.
 	OmitHints bool
-	// RawRequest says that the user has chosen the request's path, so a server that lacks the path need not be too old.
-	RawRequest bool
 
 	forceLocal, debug, verbose bool
 

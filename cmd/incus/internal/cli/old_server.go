@@ -1,92 +1,68 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/internal/shared/buildinfo"
 )
 
-// buildCheckTimeout bounds the requests in explainOldServer, which only refine an existing error.
+// oldestSupported is the oldest release of incusd with which every command is safe.
+const oldestSupported = "0.5.0"
+
+// buildCheckTimeout bounds the request in explainOldServer, which only refines an existing error.
 const buildCheckTimeout = 5 * time.Second
 
-// explainOldServer rewrites the error of a command that needs a newer server. Commands therefore need no version check
-// of their own, and a command that succeeds costs no further request.
+// RefuseOldServer fails with api.VersionTooOld if the server is an incusd before oldestSupported. Incus passes. Only commands
+// that could lose data with such a server call it, because a cluster must be inspected and backed up before its upgrade.
+func RefuseOldServer(ctx context.Context, c *client.Client) error {
+	build, isOlder, err := serverPrecedes(ctx, c, oldestSupported)
+	if err != nil || !isOlder {
+		return err
+	}
+	return api.Errorf(api.VersionTooOld, "The server is too old for this command: it runs %s, and %s is required", build, oldestSupported).
+		WithHint("upgrade incusd (docs/how-to/upgrade.md), or use the incus command that came with the server")
+}
+
+// explainOldServer extends the hint of a refusal with which an older incusd answers a path or a key that it does not know.
+// A command that succeeds thus costs no further request.
 func (a *App) explainOldServer(ctx context.Context, err error) error {
-	refusal, ok := errors.AsType[*api.Error](err)
-	if !ok || !isFromServer(refusal) || a.Conn.Client == nil || a.RawRequest {
+	refusal, ok := incusdRefusal(err)
+	if !ok || a.Conn.Client == nil || !slices.Contains([]api.Reason{api.NotFound, api.NotImplemented, api.ConfigInvalid}, refusal.Reason) {
 		return err
 	}
-	unknownCall := isUnknownCall(refusal)
-	if !unknownCall && !mayNeedNewerServer(refusal) {
-		return err
-	}
-	who, build, found := a.olderDaemon(ctx)
-	switch {
-	case !found:
-		return err
-	case unknownCall:
-		return api.Errorf(api.NotImplemented, "The %s is too old for this command: it runs %s, and this client is %s", who, build, buildinfo.Version()).
-			WithHint("upgrade incusd on all members; see docs/how-to/upgrade.md")
-	}
-	return api.AsError(err).WithHint("the %s may be too old for this: it runs %s, and this client is %s. Otherwise: %s",
-		who, build, buildinfo.Version(), refusal.Hint)
-}
-
-// isFromServer tells a server's refusal from the client's own errors. A response has a code. A failed operation has none,
-// so the refusal of an instance's key is recognized by its text.
-func isFromServer(e *api.Error) bool {
-	return e.Code != 0 || e.Reason == api.ConfigInvalid && strings.Contains(e.Message, "Unknown configuration key")
-}
-
-// isUnknownCall reports whether e is the answer of incusd to a path or method that it does not have. All releases give
-// their reason's bare text for that, whereas they name a missing object. Incus sends no hint.
-func isUnknownCall(e *api.Error) bool {
-	return (e.Reason == api.NotFound || e.Reason == api.NotImplemented) && e.Message == e.Reason.Error() && e.Hint != ""
-}
-
-// unknownInput matches the messages with which the releases refuse a key, an action or a type that they do not know.
-var unknownInput = regexp.MustCompile(`(?i)\bunknown\b|\binvalid (\w+ ){0,2}(option|key) "`)
-
-// mayNeedNewerServer reports whether incusd has refused a feature or a key that a later release may have.
-func mayNeedNewerServer(e *api.Error) bool {
-	isInvalid := e.Reason == api.BadRequest || e.Reason == api.ConfigInvalid
-	return e.Hint != "" && (e.Reason == api.NotImplemented || isInvalid && unknownInput.MatchString(e.Message))
-}
-
-// olderDaemon finds a daemon that is older than this client: the server, or else a member to which the server may have
-// forwarded the request.
-func (a *App) olderDaemon(ctx context.Context) (who, build string, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, buildCheckTimeout)
 	defer cancel()
-	build, err := a.Conn.Client.Build(ctx)
-	if err != nil && !isUnknownCall(api.AsError(err)) { // the first release does not report its build
-		return "", "", false
+	if build, isOlder, _ := serverPrecedes(ctx, a.Conn.Client, buildinfo.Version()); isOlder {
+		refusal.Hint += fmt.Sprintf(". The server may also be too old for this command: it runs %s, and this client is %s",
+			build, buildinfo.Version())
 	}
-	if isOlder(build) {
-		return "server", describeBuild(build), true
-	}
-	health, err := a.Conn.Client.ClusterHealth(ctx)
-	if err != nil {
-		return "", "", false
-	}
-	for _, m := range health.Members {
-		if m.Build != "" && isOlder(m.Build) {
-			return "member " + m.Name, describeBuild(m.Build), true
-		}
-	}
-	return "", "", false
+	return err
 }
 
-// isOlder reports whether build belongs to an earlier release than this client.
-func isOlder(build string) bool {
-	return slices.Compare(releaseOf(build), releaseOf(buildinfo.Version())) < 0
+// incusdRefusal returns the error response of an incusd in err. Only a response has a code, and Incus sends no hint.
+func incusdRefusal(err error) (*api.Error, bool) {
+	refusal, ok := errors.AsType[*api.Error](err)
+	return refusal, ok && refusal.Code != 0 && refusal.Hint != ""
+}
+
+// serverPrecedes returns the server's build, and whether it is an incusd of an earlier release than version.
+func serverPrecedes(ctx context.Context, c *client.Client, version string) (build string, isOlder bool, err error) {
+	build, err = c.Build(ctx)
+	_, isIncusd := incusdRefusal(err)
+	switch {
+	case !isIncusd && (errors.Is(err, api.NotFound) || errors.Is(err, api.NotAuthorized)): // Incus
+		return "", false, nil
+	case err != nil && !errors.Is(err, api.NotFound): // the first release does not report its build
+		return "", false, err
+	}
+	return cmp.Or(build, "0.1.0"), slices.Compare(releaseOf(build), releaseOf(version)) < 0, nil
 }
 
 // releaseOf returns the three numbers of a version. They are zero for a build that does not know its release.
@@ -94,11 +70,4 @@ func releaseOf(build string) []int {
 	n := make([]int, 3)
 	_, _ = fmt.Sscanf(build, "%d.%d.%d", &n[0], &n[1], &n[2])
 	return n
-}
-
-func describeBuild(build string) string {
-	if slices.Max(releaseOf(build)) == 0 {
-		return "an earlier release"
-	}
-	return build
 }

@@ -1,6 +1,8 @@
 package cli_test
 
 import (
+	"errors"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -10,48 +12,57 @@ import (
 	"incusd/internal/shared/buildinfo"
 )
 
-func TestCommandThatNeedsANewerServerSaysSo(t *testing.T) {
+func TestRefusalOfAnOlderServerNamesItsRelease(t *testing.T) {
 	own := buildinfo.Version()
-	unknownPath, unknownMethod := api.AsError(api.NotFound), api.AsError(api.NotImplemented)
 	for name, tt := range map[string]struct {
-		server, member string
-		refusal        *api.Error
-		want           string
+		build     string
+		reason    api.Reason
+		explained bool
 	}{
-		"unknown path":    {"0.3.0", "", unknownPath, "Error: The server is too old for this command: it runs 0.3.0, and this client is " + own},
-		"unknown method":  {"0.3.0+5.g1a2b3c4", "", unknownMethod, "Error: The server is too old for this command"},
-		"unnumbered":      {"0.0.0+unknown", "", unknownPath, "too old for this command: it runs an earlier release"},
-		"forwarded":       {own, "0.3.0", unknownPath, "Error: The member node2 is too old for this command: it runs 0.3.0"},
-		"refused feature": {"0.3.0", "", api.Errorf(api.NotImplemented, "ACLs are not supported"), "Hint: the server may be too old for this"},
-		"unknown key":     {"0.3.0", "", api.Errorf(api.ConfigInvalid, "Unknown configuration key: x"), "Hint: the server may be too old for this"},
-		"unknown option":  {"0.3.0", "", api.Errorf(api.BadRequest, `Invalid option "x"`), "Hint: the server may be too old for this"},
-		"invalid value":   {"0.3.0", "", api.Errorf(api.BadRequest, "Invalid size"), "Error: Invalid size\nHint: correct"},
-		"missing object":  {"0.3.0", "", api.Errorf(api.NotFound, "Network not found"), "Error: Network not found\nHint: check the name or path\n"},
-		"current server":  {own, own, unknownPath, "Error: not found\n"},
-		"newer server":    {"0.10.0", "", unknownPath, "Error: not found\n"},
+		"unknown path":   {"0.5.0", api.NotFound, true},
+		"unknown method": {"0.3.0+5.g1a2b3c4", api.NotImplemented, true},
+		"unknown key":    {"0.5.0", api.ConfigInvalid, true},
+		"other refusal":  {"0.5.0", api.NotAuthorized, false},
+		"current server": {own, api.NotFound, false},
+		"newer server":   {"0.10.0", api.NotFound, false},
 	} {
 		s := clitest.Clustered(t)
-		s.Reply("GET /internal/build", api.ServerBuild{Version: tt.server})
-		s.Reply("GET /internal/cluster/health", api.ClusterHealth{Members: []api.MemberHealth{{Name: "node2", Build: tt.member}}})
-		s.Refuse("GET /1.0/networks/br0", tt.refusal.Status(), tt.refusal.Message, tt.refusal.Metadata())
-		if s.Run("", "network", "show", "br0") || !strings.Contains(s.Stderr.String(), tt.want) {
-			t.Errorf("%s: got %q, want %q", name, &s.Stderr, tt.want)
+		refusal := api.AsError(tt.reason)
+		s.Reply("GET /internal/build", api.ServerBuild{Version: tt.build})
+		s.Refuse("GET /1.0/networks/br0", refusal.Status(), refusal.Message, refusal.Metadata())
+		want := "Hint: " + tt.reason.Hint()
+		if tt.explained {
+			want += ". The server may also be too old for this command: it runs " + tt.build + ", and this client is " + own
 		}
-		if s.Run("", "query", "/1.0/networks/br0") || strings.Contains(s.Stderr.String(), "too old") {
-			t.Errorf("%s: a query got %q", name, &s.Stderr)
+		if s.Run("", "network", "show", "br0") || !strings.HasSuffix(s.Stderr.String(), want+"\n") {
+			t.Errorf("%s: got %q, want %q", name, &s.Stderr, want)
 		}
 	}
 }
 
-func TestOperationThatFailsForAnUnknownKeyNamesTheOldServer(t *testing.T) {
-	s := clitest.Clustered(t)
-	s.Reply("GET /internal/build", api.ServerBuild{Version: "0.3.0"})
-	a := cli.New(s.System)
-	a.Conn.Client = a.ConnectLocal()
-	op := api.Operation{Err: "Unknown configuration key: x", Metadata: map[string]any{"reason": api.ConfigInvalid, "hint": "check it"}}
-	failure, _ := op.Failure()
-	a.Finish(t.Context(), failure)
-	if got := s.Stderr.String(); !strings.Contains(got, "the server may be too old") {
-		t.Errorf("got %q", got)
+func TestOnlyIncusdBeforeTheOldestSupportedReleaseIsRefused(t *testing.T) {
+	for name, tt := range map[string]struct {
+		build    string
+		status   int
+		metadata any
+		want     error
+	}{
+		"too old":           {build: "0.4.0+5.g1a2b3c4", want: api.VersionTooOld},
+		"first release":     {status: http.StatusNotFound, metadata: api.AsError(api.NotFound).Metadata(), want: api.VersionTooOld},
+		"oldest supported":  {build: "0.5.0~dev"},
+		"newer":             {build: "0.10.0"},
+		"Incus":             {status: http.StatusNotFound},
+		"Incus, over HTTPS": {status: http.StatusForbidden},
+		"failure":           {status: http.StatusServiceUnavailable, metadata: api.AsError(api.Unavailable).Metadata(), want: api.Unavailable},
+	} {
+		s := clitest.NewShell(t)
+		if tt.build != "" {
+			s.Reply("GET /internal/build", api.ServerBuild{Version: tt.build})
+		} else {
+			s.Refuse("GET /internal/build", tt.status, "refused", tt.metadata)
+		}
+		if err := cli.RefuseOldServer(t.Context(), cli.New(s.System).ConnectLocal()); !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+		}
 	}
 }

@@ -42,7 +42,6 @@ func NewCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			a.RawRequest = true
 			return q.run(cmd.Context(), a, c, path)
 		},
 	}
