@@ -7,7 +7,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
-	"incusd/internal/state"
 )
 
 // auditWait is how long a caller who follows the audit log waits for news, before it gets an empty answer.
@@ -95,9 +94,6 @@ func (s *Server) auditGet(c *call) (reply, error) {
 }
 
 func auditLog(c *call, view *raftstore.View, after uint64) (api.AuditLog, error) {
-	if !view.Has(state.FeatureAudit) {
-		return api.AuditLog{}, api.Errorf(api.UpgradeUnfinished, "The audit log is available only when all members run a version that supports it")
-	}
 	log := api.AuditLog{Entries: []api.AuditEntry{}, Last: view.LastAudit()}
 	if view.Stale != nil { // the caller may have seen more on another member
 		log.Last = max(log.Last, after)

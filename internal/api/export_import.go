@@ -41,7 +41,7 @@ func (s *Server) instanceImport(c *call, view *raftstore.View, project string) (
 	if err != nil {
 		return reply{}, err
 	} else if m != nil {
-		return s.forwardImport(c, view, m)
+		return s.forwardQueued(c, m), nil
 	}
 	return s.runImport(c, view, project, project, "Restoring backup", "instances/", func(im *exports.Import, name string) (map[string][]string, operations.Task, error) {
 		view, _, err := s.changing(c) // the index may have taken long to arrive
@@ -51,14 +51,6 @@ func (s *Server) instanceImport(c *call, view *raftstore.View, project string) (
 		task, err := im.PrepareInstance(c.Context(), view, project, name, overrides, c.caller.requestor())
 		return map[string][]string{"instances": {(&state.Instance{Project: project, Name: name}).URL()}}, task, err
 	})
-}
-
-// forwardImport streams an archive to another member. During an upgrade that may be an older one, which would parse it as JSON.
-func (s *Server) forwardImport(c *call, view *raftstore.View, m *state.Member) (reply, error) {
-	if !view.Has(state.FeatureBackups) {
-		return reply{}, api.Errorf(api.UpgradeUnfinished, "An archive can be forwarded to the member %q only when all members are upgraded", m.Name)
-	}
-	return s.forwardQueued(c, m), nil
 }
 
 // importOverrides reads the headers of an import. Their items are separated by spaces.
@@ -105,7 +97,7 @@ func (s *Server) volumeImport(c *call) (reply, error) {
 		if m, err := s.other(c, view, home); err != nil {
 			return reply{}, err
 		} else if m != nil {
-			return s.forwardImport(c, view, m)
+			return s.forwardQueued(c, m), nil
 		}
 	}
 	at := entities.VolumeAt{Pool: c.name("name"), Project: project}

@@ -42,7 +42,7 @@ func (s *Server) collectBackups(ctx context.Context, view *raftstore.View, holde
 		}
 	}
 	all := s.ownBackups(only)
-	members := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !asked[m.ID] || !view.Has(state.FeatureBackups) })
+	members := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !asked[m.ID] })
 	for _, theirs := range askAll(ctx, s, members, getBackups.With("?parent="+url.QueryEscape(only))) {
 		maps.Copy(all, theirs)
 	}

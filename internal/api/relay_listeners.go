@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -29,7 +28,7 @@ const (
 	registrationRenewal, registrationRetry = 10 * time.Second, time.Second
 )
 
-// An audience says which members have listeners. Its zero value, which older members return, includes all members.
+// An audience says which members have listeners. Its zero value includes all members.
 type audience struct {
 	IsKnown bool     `json:"known,omitempty"`
 	Members []string `json:"members,omitempty"`
@@ -73,7 +72,7 @@ func (r *listenerRegistry) renew(member string) {
 // knownAudience returns what this member knows about the listeners of the others.
 func (s *Server) knownAudience() audience {
 	_, ledFor := s.cfg.Store.Leadership()
-	if ledFor < registrationLifetime || !s.cfg.Store.Local().Has(state.FeatureListenerRegistry) {
+	if ledFor < registrationLifetime {
 		return audience{}
 	}
 	return audience{IsKnown: true, Members: s.registry.members()}
@@ -136,8 +135,7 @@ func (s *Server) registerIfDue(since time.Time) {
 	}
 	r.member, r.leader, r.began, r.failed = member, leader, time.Now(), true
 	if row, ok := view.Member(leader); ok {
-		err := s.registerWith([]*state.Member{row})[0].Err
-		r.failed = err != nil && !errors.Is(err, api.NotFound) // an older leader lacks the route, and skips nobody
+		r.failed = s.registerWith([]*state.Member{row})[0].Err != nil
 	}
 	if r.failed && isSpare(view, member) && time.Since(r.bypassed) > registrationRenewal {
 		r.bypassed = time.Now()

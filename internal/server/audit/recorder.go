@@ -150,9 +150,6 @@ func (r *Recorder) propose(ctx context.Context, batch []api.AuditEntry) bool {
 	defer cancel()
 	cmd, err := state.NewCommand(state.KindAuditRecord, "", r.env.Now(), nil, state.AuditRecord{Entries: batch})
 	if err == nil {
-		err = state.Check(&cmd, r.env.Store.Local().View) // a leader of an older build is not bothered with it
-	}
-	if err == nil {
 		_, err = r.env.Store.Propose(ctx, cmd)
 	}
 	r.mu.Lock()

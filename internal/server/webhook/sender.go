@@ -88,9 +88,6 @@ func (s *Sender) Run(ctx context.Context, cfg Config) {
 	var applied map[string]string
 	controller.Loop{Watch: controller.Settings}.Run(ctx, cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		values := pass.View.ConfigFrom(config.LoggingPrefix)
-		if len(values) > 0 && !pass.View.Has(state.FeatureNotifications) { // an older member would not send its events
-			values = nil
-		}
 		if !maps.Equal(values, applied) {
 			applied = values
 			s.configure(ctx, cfg, &tasks, config.Webhooks(values))
