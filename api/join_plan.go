@@ -63,6 +63,8 @@ type JoinKept struct {
 }
 
 // Counted returns a number with a regular noun, such as "1 volume" or "3 instances".
+//
+// Deprecated: The function is no part of the REST API, and remains for the programs that call it.
 func Counted(n int, noun string) string {
 	if n != 1 {
 		noun += "s"

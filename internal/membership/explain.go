@@ -5,6 +5,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -47,7 +48,7 @@ func (e *explainer) explain(m Candidate) string {
 	case e.roles[m.ID] == state.RoleVoter && !m.Voter && !m.Ready:
 		return "about to be promoted: it is unreachable or has not caught up"
 	case e.roles[m.ID] == state.RoleVoter && !m.Voter:
-		return fmt.Sprintf("about to be promoted: one of %s", plural(e.target, "voter"))
+		return fmt.Sprintf("about to be promoted: one of %s", textfmt.Count(e.target, "voter"))
 	case e.roles[m.ID] == state.RoleVoter:
 		return e.votes(m) + leads(m)
 	case m.Voter && m.Leader:
@@ -75,7 +76,7 @@ func (e *explainer) votes(m Candidate) string {
 	case !m.Online:
 		return "voter although offline: no online member can replace it"
 	}
-	return fmt.Sprintf("voter: one of %s", plural(e.target, "voter"))
+	return fmt.Sprintf("voter: one of %s", textfmt.Count(e.target, "voter"))
 }
 
 func (e *explainer) standsBy(m Candidate) string {
@@ -100,7 +101,7 @@ func (e *explainer) without(m Candidate) string {
 	case !m.Ready:
 		return "it is unreachable or has not caught up"
 	}
-	return fmt.Sprintf("the target of %s and %s is met", plural(e.target, "voter"), plural(e.want.Standby, "stand-by"))
+	return fmt.Sprintf("the target of %s and %s is met", textfmt.Count(e.target, "voter"), textfmt.Count(e.want.Standby, "stand-by"))
 }
 
 // against returns what speaks against a role for the member; "" if nothing does.
@@ -118,13 +119,6 @@ func against(m Candidate) string {
 		return "evacuated"
 	}
 	return ""
-}
-
-func plural(n int, what string) string {
-	if n == 1 {
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
 }
 
 // Roles explains the database role of each active member of view, in the order of their numbers. It knows only what

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // A project's configuration sets limits ("limits.*") and restrictions ("restricted.*"). The command that applies a
@@ -286,7 +287,7 @@ func (p *Project) diskViolations(key string, limit int64, h inventory, pool stri
 			err: api.Errorf(api.ProjectLimit, "Reached maximum aggregate value %q for %q in project %q", p.Config[key], key, p.Name).
 				WithHint("%s", freeHint(p.Name, used)),
 			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q have %s together",
-				key, used.subject(), p.Name, formatSize(total)).
+				key, used.subject(), p.Name, textfmt.TruncatedSize(total)).
 				WithHint("%s", freeHint(p.Name, used)),
 		})
 	}
@@ -304,7 +305,7 @@ func (p *Project) diskViolations(key string, limit int64, h inventory, pool stri
 func freeHint(project string, used usage) string {
 	if deletingSize := used.deletingSize.bytes(); deletingSize > 0 {
 		return fmt.Sprintf("%s of %s are being deleted, which ends when the members that have them are back",
-			formatSize(deletingSize), formatSize(used.size.bytes()))
+			textfmt.TruncatedSize(deletingSize), textfmt.TruncatedSize(used.size.bytes()))
 	}
 	return fmt.Sprintf("incus project info %s shows what is used; remove or shrink something, or let an administrator raise the limit",
 		project)
@@ -326,17 +327,6 @@ func (e *Entity) volumeSize() (int64, bool) {
 func parseSize(text string) (int64, bool) {
 	size, err := api.ParseSize(strings.Join(strings.Fields(text), ""))
 	return size, err == nil && size > 0
-}
-
-// formatSize formats a size as "incus project info" does. It uses integer arithmetic, so that all members produce the
-// same text.
-func formatSize(n int64) string {
-	for i, unit := range []string{"PiB", "TiB", "GiB", "MiB", "KiB"} {
-		if one := int64(1) << (50 - 10*i); n >= one {
-			return fmt.Sprintf("%d.%02d%s", n/one, n%one*100/one, unit)
-		}
-	}
-	return fmt.Sprintf("%dB", n)
 }
 
 // ProjectUse returns how much a project uses of a resource. For "disk" and "disk.POOL" these are the bytes that the

@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 )
 
 // Keys that limit instances: in total on a project, individually on an instance.
@@ -237,7 +238,7 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 	}
 	used, show := h.usage(""), func(n int64) string { return strconv.FormatInt(n, 10) }
 	if key == limitMemory {
-		show = formatSize
+		show = textfmt.TruncatedSize
 	}
 	var out []violation
 	if total := map[string]sum{limitCPU: used.cpus, limitMemory: used.memory, limitProcesses: used.processes}[key].bytes(); total > limit {

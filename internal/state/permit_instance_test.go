@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // addInstance returns the command that makes an instance in the project "shop". Its root disk has 10 GiB on the pool
@@ -77,7 +78,8 @@ func TestSumOfInstanceLimitsHoldsForEveryKindOfChange(t *testing.T) {
 			w.says(api.ProjectLimit, full, KindProfileUpdate, w.profiled("shop", "default", has(tt.over), nil))
 			w.says(api.ProjectLimit, none("b"), KindProfileUpdate, w.profiled("shop", "default", nil, nil))
 			w.says(api.ProjectLimit, fmt.Sprintf(`%q is too low: current total is %q`, tt.key, tt.total), KindProjectUpdate, w.set(map[string]string{tt.key: "1"}))
-			if got := w.s.View().ProjectUse("shop", strings.TrimPrefix(tt.key, "limits.")); got == 0 || formatSize(got) != tt.total && fmt.Sprint(got) != tt.total {
+			if got := w.s.View().ProjectUse("shop", strings.TrimPrefix(tt.key, "limits.")); got == 0 ||
+				textfmt.TruncatedSize(got) != tt.total && fmt.Sprint(got) != tt.total {
 				t.Errorf("it uses %d", got)
 			}
 

@@ -22,7 +22,7 @@ var allowedImports = []string{
 	"errors", "fmt", "hash", "io",
 	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
 	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/base/collect", "incusd/internal/config/aclrule", "incusd/internal/state/lease",
-	"incusd/internal/config/proxyaddr",
+	"incusd/internal/config/proxyaddr", "incusd/internal/shared/textfmt",
 }
 
 var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker", "Sleep", "Local", "LoadLocation"}
@@ -33,14 +33,15 @@ var forbiddenTime = []string{"Now", "Since", "Until", "After", "AfterFunc", "Tic
 //test:norace
 func TestPackageIsPure(t *testing.T) {
 	checkPurity(t, ".")
-	checkPurity(t, "../collect")
+	checkPurity(t, "../base/collect")
+	checkPurity(t, "../shared/textfmt")
 }
 
 func checkPurity(t *testing.T, dir string) {
 	fset := token.NewFileSet()
 	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no Go files in %s: %v", dir, err)
 	}
 	var files []*ast.File
 	for _, path := range paths {

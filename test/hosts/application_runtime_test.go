@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"incusd/internal/config/application"
+	"incusd/internal/shared/textfmt"
 	"incusd/test/internal/servers"
 )
 
@@ -121,7 +122,7 @@ const readyLoop = "; echo ready; while :; do sleep 0.2; done"
 // launchScript runs a shell script as the program of a new container, and waits until it is ready.
 func (h *host) launchScript(name, script string, flags ...string) {
 	h.t.Helper()
-	entrypoint := "oci.entrypoint=" + application.JoinWords([]string{"sh", "-c", script})
+	entrypoint := "oci.entrypoint=" + textfmt.ShellWords("sh", "-c", script)
 	h.incus(append([]string{"launch", "app", name, "-c", entrypoint}, flags...)...)
 	h.awaitLastLine(name, "(ready|pid=.*)")
 }

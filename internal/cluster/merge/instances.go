@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )
@@ -153,7 +154,7 @@ func (p *planner) planRestarts() {
 	p.plan.Restarts = len(names)
 	if len(names) > 0 && !p.req.AllowRestart && !p.req.Suggest {
 		p.plan.Conflicts = append(p.plan.Conflicts,
-			*api.Errorf(api.InUse, "The join would restart %s: %s", api.Counted(len(names), "instance"), enumerate(names)).
+			*api.Errorf(api.InUse, "The join would restart %s: %s", textfmt.Count(len(names), "instance"), enumerate(names)).
 				WithHint("set allow_restart: true in the cluster section of the preseed, or stop the instances first"))
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -76,17 +77,15 @@ func values[T any](rows []*T) []T { return collect.Map(rows, func(row *T) T { re
 // notImported describes the settings that would grant access to the whole cluster, or change it.
 func notImported(view *state.View) (all []string) {
 	tokens := collect.Filter(view.Tokens(), func(t *state.Token) bool { return t.Ended == "" })
-	add := func(n int, one, several string) {
-		if n == 1 {
-			all = append(all, "1 "+one)
-		} else if n > 1 {
-			all = append(all, fmt.Sprintf("%d %s", n, several))
+	add := func(n int, noun string) {
+		if n > 0 {
+			all = append(all, textfmt.Count(n, noun))
 		}
 	}
-	add(len(view.Certificates()), "trusted client", "trusted clients")
-	add(len(tokens), "token", "tokens")
-	add(len(view.BackupRepositories()), "backup repository", "backup repositories")
-	add(len(view.Config()), "server key", "server keys")
+	add(len(view.Certificates()), "trusted client")
+	add(len(tokens), "token")
+	add(len(view.BackupRepositories()), "backup repository")
+	add(len(view.Config()), "server key")
 	return all
 }
 

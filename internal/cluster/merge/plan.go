@@ -8,6 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 )
@@ -98,7 +99,8 @@ func NewPlan(own *Inventory, cluster *state.View, req Request) *Plan {
 		phase()
 	}
 	if p.unchecked > 0 {
-		p.warn("The cluster's limits and restrictions are not checked yet for %s, because of the conflicts of other objects", api.Counted(p.unchecked, "object"))
+		p.warn("The cluster's limits and restrictions are not checked yet for %s, because of the conflicts of other objects",
+			textfmt.Count(p.unchecked, "object"))
 	}
 	return p.plan
 }

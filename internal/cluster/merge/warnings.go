@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/base/collect"
 	"incusd/internal/config/aclrule"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -25,7 +26,8 @@ func (p *planner) warnOfTenants(project string) {
 		return c.Restricted && c.Type != api.CertificateMetrics && slices.ContainsFunc(c.Projects, opensIt)
 	})
 	if len(clients) > 0 {
-		p.warn("The cluster's project %q is open to %s, who gain access to its imported contents", project, api.Counted(len(clients), "restricted client"))
+		p.warn("The cluster's project %q is open to %s, who gain access to its imported contents",
+			project, textfmt.Count(len(clients), "restricted client"))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"incusd/internal/base/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -43,19 +44,21 @@ func nextReport(r *state.Rollout, o observation) report {
 	case r.Ending && !o.answers && (isOverdue || o.member.Offline && (r.Abrupt || !takesMemberDown(r.Step))):
 		return report{Outcome: state.StepAbandoned, Text: "it has not returned from its step " + string(r.Step)}
 	case r.Ending && isOverdue:
-		return report{Outcome: state.StepFailed, Text: fmt.Sprintf("the step %s made no progress for %s", r.Step, formatDuration(r.Timeout))}
+		return report{Outcome: state.StepFailed,
+			Text: fmt.Sprintf("the step %s made no progress for %s", r.Step, textfmt.Duration(r.Timeout))}
 	case !isLeadersStep(r.Step) && isOverdue:
 		return memberTimeout(r, o)
 	case !isLeadersStep(r.Step):
 		return report{}
 	case !o.obstacle.exists() && r.Step == api.RolloutStepGate && o.calm < r.Settle:
-		return waits("all checks must keep passing for " + formatDuration(r.Settle))
+		return waits("all checks must keep passing for " + textfmt.Duration(r.Settle))
 	case !o.obstacle.exists():
 		return done()
 	case o.obstacle.awaitsRounds && o.copies:
 		return report{Outcome: state.StepProgresses, Text: o.obstacle.text}
 	case isOverdue:
-		rep := failed(fmt.Sprintf("The rollout has waited for %s, because %s", formatDuration(r.Timeout), o.obstacle.text), o.obstacle.remedy)
+		rep := failed(fmt.Sprintf("The rollout has waited for %s, because %s", textfmt.Duration(r.Timeout), o.obstacle.text),
+			o.obstacle.remedy)
 		rep.Exited = o.obstacle.exited
 		return rep
 	}
@@ -69,7 +72,7 @@ func takesMemberDown(step state.RolloutStep) bool {
 
 // memberTimeout returns the failure of a member's step that has made no progress.
 func memberTimeout(r *state.Rollout, o observation) report {
-	name, limit := o.member.Name, formatDuration(r.Timeout)
+	name, limit := o.member.Name, textfmt.Duration(r.Timeout)
 	orSkip := "; or continue without it: incus cluster rollout skip " + name
 	var rep report
 	switch {

@@ -10,9 +10,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
-	"incusd/internal/host/archive"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 	"incusd/internal/workload/evacuation"
 )
@@ -194,7 +194,7 @@ func (p *planner) checkHost(m *state.Member, host HostReport) {
 
 func errNoRoom(where string, free, needed int64) error {
 	return api.Errorf(api.DiskFull, "%s has room for %s, and the package needs %s",
-		where, archive.Size(float64(free)), archive.Size(float64(needed))).WithHint("free some space there")
+		where, textfmt.DecimalSize(free), textfmt.DecimalSize(needed)).WithHint("free some space there")
 }
 
 // addStep adds what the evacuation of a member would do with an instance.

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -64,14 +65,9 @@ func parseDuration(what, text string, fallback, least time.Duration) (time.Durat
 	d, err := time.ParseDuration(withUnit)
 	if err != nil || d < least || d > MaxWait {
 		return 0, api.Errorf(api.BadRequest, "Invalid %s %.40q", what, text).
-			WithHint("give a duration from %s to %s, such as 90s or 10m", least, formatDuration(MaxWait))
+			WithHint("give a duration from %s to %s, such as 90s or 10m", least, textfmt.Duration(MaxWait))
 	}
 	return d, nil
-}
-
-// formatDuration omits the zeros at the end of a duration: "30m" and not "30m0s".
-func formatDuration(d time.Duration) string {
-	return strings.Replace(strings.Replace(d.String(), "m0s", "m", 1), "h0m", "h", 1)
 }
 
 // findUploads returns the packages of an upgrade.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -42,7 +43,7 @@ func TestDurationsAreParsedAndFormatted(t *testing.T) {
 		d, err := parseDuration("timeout", text, defaultTimeout, time.Second)
 		var got string
 		if err == nil {
-			got = formatDuration(d)
+			got = textfmt.Duration(d)
 		}
 		if got != want {
 			t.Errorf("%q: got %q, %v, want %q", text, got, err, want)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -29,7 +30,7 @@ func Show(view *state.View) (api.Rollout, error) {
 	}
 	shown := api.Rollout{
 		ID: r.ID, Action: r.Action, Status: string(r.Status), Version: r.Version(), Scheduled: r.Scheduled, Held: r.Held,
-		AllowOutage: r.AllowOutage, Ignore: r.Ignore, Settle: formatDuration(r.Settle), Timeout: formatDuration(r.Timeout),
+		AllowOutage: r.AllowOutage, Ignore: r.Ignore, Settle: textfmt.Duration(r.Settle), Timeout: textfmt.Duration(r.Timeout),
 		StartedAt: r.StartedAt, EndedAt: r.EndedAt, Member: view.MemberName(r.Turn().Member), Step: string(r.Step),
 		Reason: r.Failure, Hint: cmp.Or(r.Hint, r.NextCommand()), Members: []api.RolloutMember{},
 	}

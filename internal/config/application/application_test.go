@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"incusd/internal/shared/textfmt"
 )
 
 // ofIncus has the mounts that Incus 7.3.0 writes for an image with a VOLUME, and some that must be ignored.
@@ -106,7 +108,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if words, err := SplitWords(JoinWords(c.Args)); err != nil || !slices.Equal(words, c.Args) {
+		if words, err := SplitWords(textfmt.ShellWords(c.Args...)); err != nil || !slices.Equal(words, c.Args) {
 			t.Errorf("%q has become %q, %v", c.Args, words, err)
 		}
 		first, _ := c.Marshal()

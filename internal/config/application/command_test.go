@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 func TestCommandKeepsTheEntryScript(t *testing.T) {
@@ -21,7 +22,7 @@ func TestCommandKeepsTheEntryScript(t *testing.T) {
 	} {
 		image := Config{Args: []string{"entry.sh", "serve"}, CommandIndex: tt.index}
 		c, err := image.Override(map[string]string{EntrypointKey: tt.entrypoint, api.ApplicationCommandKey: `-c "a b"`})
-		got := JoinWords(c.Args)
+		got := textfmt.ShellWords(c.Args...)
 		if err != nil {
 			got = err.Error()
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // The keys of an instance that override its Config.
@@ -30,7 +31,7 @@ const (
 // Keys returns the keys that an instance gets from its image.
 func (c Config) Keys() map[string]string {
 	return map[string]string{
-		EntrypointKey: JoinWords(c.Args), CwdKey: path.Join("/", c.Cwd),
+		EntrypointKey: textfmt.ShellWords(c.Args...), CwdKey: path.Join("/", c.Cwd),
 		UIDKey: fmt.Sprint(c.User.UID), GIDKey: fmt.Sprint(c.User.GID),
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"incusd/internal/shared/textfmt"
 )
 
 // Limits of a Config. The arguments, the directory and the volumes are copied into the instance's row.
@@ -17,7 +19,7 @@ const (
 func (c Config) Validate() error {
 	paths := slices.Concat(c.Volumes, c.Tmpfs, []string{c.Cwd, c.Home})
 	switch {
-	case len(JoinWords(c.Args)) > maxArgsSize:
+	case len(textfmt.ShellWords(c.Args...)) > maxArgsSize:
 		return fmt.Errorf("the entry point in %s is longer than %d bytes", File, maxArgsSize)
 	case c.CommandIndex != nil && (*c.CommandIndex < 0 || *c.CommandIndex > len(c.Args)):
 		return fmt.Errorf("the annotation %s of %s is outside the arguments", commandAnnotation, File)

@@ -5,19 +5,6 @@ import (
 	"strings"
 )
 
-// JoinWords quotes arguments as a POSIX shell reads them, for the key oci.entrypoint.
-func JoinWords(words []string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-+=.,:/@%"
-	quoted := make([]string, len(words))
-	for i, word := range words {
-		quoted[i] = word
-		if word == "" || strings.Trim(word, plain) != "" {
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
-}
-
 // SplitWords splits text at blanks, and removes the quotes and backslashes of a POSIX shell. It expands nothing.
 func SplitWords(text string) ([]string, error) {
 	var words []string

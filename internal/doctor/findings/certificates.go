@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // certificates checks each certificate once, because all members present the same certificate of the cluster.
@@ -51,7 +52,8 @@ func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time
 		d.add(api.SeverityError, CertExpired, members, fmt.Sprintf("%s expired on %s: %s", what, formatTime(c.NotAfter), effect), next)
 	case c.NotAfter.Sub(now) < certificateTime:
 		d.add(api.SeverityWarning, CertExpires, members,
-			fmt.Sprintf("%s expires on %s, in %s; then %s", what, formatTime(c.NotAfter), formatDuration(c.NotAfter.Sub(now)), effect), next)
+			fmt.Sprintf("%s expires on %s, in %s; then %s",
+				what, formatTime(c.NotAfter), textfmt.RoughDuration(c.NotAfter.Sub(now)), effect), next)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 )
 
 // clocks compares the members' clocks. Whether a member is online does not depend on them, but the expiry of tokens
@@ -25,7 +26,8 @@ func (d *diagnosis) clocks() {
 		off := m.Offset - median
 		if severity := skewSeverity(off, m.Uncertainty); severity != "" {
 			d.add(severity, ClockSkew, []string{m.Name},
-				fmt.Sprintf("The clock of %s is %s %s the other members' clocks", m.Name, formatDuration(off.Abs()), aheadOrBehind(off)),
+				fmt.Sprintf("The clock of %s is %s %s the other members' clocks",
+					m.Name, textfmt.RoughDuration(off.Abs()), aheadOrBehind(off)),
 				clockStep(m.Name))
 		}
 	}
@@ -56,7 +58,7 @@ func (d *diagnosis) twoClocks(a, b Member) {
 	off := b.Offset - a.Offset
 	if severity := skewSeverity(off, max(a.Uncertainty, b.Uncertainty)); severity != "" {
 		d.add(severity, ClockSkew, []string{a.Name, b.Name},
-			fmt.Sprintf("The clock of %s is %s %s that of %s", b.Name, formatDuration(off.Abs()), aheadOrBehind(off), a.Name),
+			fmt.Sprintf("The clock of %s is %s %s that of %s", b.Name, textfmt.RoughDuration(off.Abs()), aheadOrBehind(off), a.Name),
 			clockStep(a.Name+" and "+b.Name))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 func (d *diagnosis) disks() {
@@ -16,7 +17,7 @@ func (d *diagnosis) disks() {
 func (d *diagnosis) diskHangs(m Member, disk api.MemberDisk) {
 	if stalled := milliseconds(disk.StalledMS); stalled > hangingWrite && !disk.Full { // a write waits for space on a full disk
 		d.add(api.SeverityError, DiskHangs, []string{m.Name},
-			fmt.Sprintf("A write to the disk of %s has been blocked for %s", m.Name, formatDuration(stalled)),
+			fmt.Sprintf("A write to the disk of %s has been blocked for %s", m.Name, textfmt.RoughDuration(stalled)),
 			fmt.Sprintf("on %s, check the disk for errors and stalls (dmesg, iostat -x 1)", m.Name))
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // maxHostAge is the age beyond which the result of a host check is not trusted.
@@ -78,7 +79,7 @@ func hostProblems(m Member) []api.HostProblem {
 	problems := slices.Clone(host.Problems)
 	if age > 0 {
 		for i := range problems {
-			problems[i].Cause += fmt.Sprintf(" (as of %s ago)", formatDuration(age))
+			problems[i].Cause += fmt.Sprintf(" (as of %s ago)", textfmt.RoughDuration(age))
 		}
 	}
 	return problems

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // leads reports whether a member says that it leads.
@@ -102,7 +103,7 @@ func (d *diagnosis) quorum() {
 		return
 	}
 	parts := []string{fmt.Sprintf("The cluster has no quorum, so nothing can be changed%s: of %s (%s) %s %s, and %d %s needed",
-		d.lostSince(), count(len(voters), "voter"), list(names(voters)), list(names(answer)),
+		d.lostSince(), textfmt.Count(len(voters), "voter"), list(names(voters)), list(names(answer)),
 		verb(answer, "answers", "answer"), need, verb(make([]int, need), "is", "are"))}
 	for _, m := range missing {
 		if m.Offline && !m.Since.IsZero() {
@@ -265,7 +266,8 @@ func (d *diagnosis) voters() {
 			next = "add voters; incus cluster role explain shows why a member is not one"
 		}
 		d.add(api.SeverityWarning, NoFaultTolerance, names(online),
-			fmt.Sprintf("One more failure stops the cluster: %d of %s %s online, and %d %s needed", len(online), count(len(voters), "voter"),
+			fmt.Sprintf("One more failure stops the cluster: %d of %s %s online, and %d %s needed",
+				len(online), textfmt.Count(len(voters), "voter"),
 				verb(online, "is", "are"), need, verb(make([]int, need), "is", "are")),
 			next)
 	}

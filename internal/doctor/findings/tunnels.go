@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // A tunnelPath is a probed tunnel between two members that both respond.
@@ -103,7 +104,7 @@ func describePaths(paths []tunnelPath) (members []string, phrase string) {
 	slices.Sort(pairs)
 	pairs = slices.Compact(pairs)
 	if len(pairs) > maxPairs {
-		pairs = append(pairs[:maxPairs], "in "+count(len(pairs)-maxPairs, "more pair"))
+		pairs = append(pairs[:maxPairs], "in "+textfmt.Count(len(pairs)-maxPairs, "more pair"))
 	}
 	return slices.Compact(members), list(pairs)
 }

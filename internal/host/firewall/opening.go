@@ -3,6 +3,8 @@ package firewall
 import (
 	"fmt"
 	"net/netip"
+
+	"incusd/internal/shared/textfmt"
 )
 
 // A Tunnel is this host's end of an overlay's VXLAN tunnel.
@@ -67,7 +69,7 @@ func (p Publication) flow(bridge string, host links) flow {
 	target := endpoint{[]string{bridge}, single(p.Target.Addr()), "unicast", int(p.Target.Port())}
 	return flow{
 		service: "published ports",
-		opening: opening{nft: "ct status dnat", iptables: "-m conntrack --ctstate DNAT", ufw: "out on " + quote(bridge)},
+		opening: opening{nft: "ct status dnat", iptables: "-m conntrack --ctstate DNAT", ufw: "out on " + textfmt.ShellWords(bridge)},
 		link:    bridge,
 		request: packet{family, forward, p.Protocol, "new dnat", client, target},
 		reply:   packet{family, forward, p.Protocol, "established dnat", target, client},
@@ -97,8 +99,8 @@ func (o opening) commands(d dropSite, firewall tool, link string) []string {
 	}
 	if forwarded {
 		return []string{
-			d.iptablesAccept(firewall, "-o "+quote(link)+" "+o.iptables),
-			d.iptablesAccept(firewall, "-i "+quote(link)+" "+o.iptables),
+			d.iptablesAccept(firewall, "-o "+textfmt.ShellWords(link)+" "+o.iptables),
+			d.iptablesAccept(firewall, "-i "+textfmt.ShellWords(link)+" "+o.iptables),
 		}
 	}
 	return []string{d.iptablesAccept(firewall, o.iptables)}

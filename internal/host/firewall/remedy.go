@@ -2,9 +2,10 @@ package firewall
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+
+	"incusd/internal/shared/textfmt"
 )
 
 // A tool is the way in which an administrator adds a rule to a firewall.
@@ -46,15 +47,16 @@ func (d dropSite) remedy(bridge string, f flow) (owner string, commands []string
 	case firewall == firewalld:
 		return owner, firewalldTrust(bridge)
 	case firewall == ufw && d.base.hook == output:
-		return owner, []string{d.ufwAllow() + " out on " + quote(bridge)}
+		return owner, []string{d.ufwAllow() + " out on " + textfmt.ShellWords(bridge)}
 	case firewall == ufw:
-		return owner, []string{d.ufwAllow() + " in on " + quote(bridge)}
+		return owner, []string{d.ufwAllow() + " in on " + textfmt.ShellWords(bridge)}
 	case firewall == nftables:
 		return owner, d.acceptRules(fmt.Sprintf("iifname %q", bridge), fmt.Sprintf("oifname %q", bridge),
 			" ct state established,related", d.nftAccept)
 	}
 	accept := func(match string) string { return d.iptablesAccept(firewall, match) }
-	return owner, d.acceptRules("-i "+quote(bridge), "-o "+quote(bridge), " -m conntrack --ctstate RELATED,ESTABLISHED", accept)
+	return owner, d.acceptRules("-i "+textfmt.ShellWords(bridge), "-o "+textfmt.ShellWords(bridge),
+		" -m conntrack --ctstate RELATED,ESTABLISHED", accept)
 }
 
 // managedBy reports whether the packet visits chains whose names have the prefix, and is dropped there or by policy.
@@ -66,7 +68,7 @@ func (d dropSite) managedBy(prefix string) bool {
 }
 
 func firewalldTrust(link string) []string {
-	return []string{"firewall-cmd --permanent --zone=trusted --change-interface=" + quote(link), "firewall-cmd --reload"}
+	return []string{"firewall-cmd --permanent --zone=trusted --change-interface=" + textfmt.ShellWords(link), "firewall-cmd --reload"}
 }
 
 // ufwAllow returns the beginning of the ufw command that allows a packet.
@@ -84,16 +86,16 @@ func (d dropSite) ufwAllow() string {
 func (d dropSite) iptablesAccept(firewall tool, match string) string {
 	program, chain := d.table.program, d.base.name
 	if d.table.name != "filter" {
-		program += " -t " + quote(d.table.name)
+		program += " -t " + textfmt.ShellWords(d.table.name)
 	}
 	if firewall == docker {
 		chain = "DOCKER-USER"
 	}
-	return fmt.Sprintf("%s -I %s %s -j ACCEPT", program, quote(chain), match)
+	return fmt.Sprintf("%s -I %s %s -j ACCEPT", program, textfmt.ShellWords(chain), match)
 }
 
 func (d dropSite) nftAccept(match string) string {
-	return "nft " + quote(fmt.Sprintf("insert rule %s %s %s %s accept", d.table.family, d.table.name, d.base.name, match))
+	return "nft " + textfmt.ShellWords(fmt.Sprintf("insert rule %s %s %s %s accept", d.table.family, d.table.name, d.base.name, match))
 }
 
 // acceptRules chooses among the matches for packets from the bridge, to the bridge, and of existing connections.
@@ -105,13 +107,4 @@ func (d dropSite) acceptRules(in, out, established string, command func(match st
 		return []string{command(out)}
 	}
 	return []string{command(in), command(out + established)}
-}
-
-var shellWord = regexp.MustCompile(`^[\w.-]+$`)
-
-func quote(word string) string {
-	if shellWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

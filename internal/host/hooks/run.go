@@ -16,6 +16,7 @@ import (
 	"incusd/internal/base/collect"
 	"incusd/internal/base/wait"
 	"incusd/internal/shared/bounded"
+	"incusd/internal/shared/textfmt"
 )
 
 // A Run is one execution of a hook.
@@ -111,21 +112,19 @@ func (h *Host) writeScript(id string, command []string) (path string, err error)
 	if err := os.WriteFile(filepath.Join(dir, statusFile), []byte("    "), 0o600); err != nil {
 		return "", err
 	}
-	file := func(name string) string { return quote(filepath.Join(dir, name)) }
+	file := func(name string) string { return textfmt.ShellQuote(filepath.Join(dir, name)) }
 	lines := []string{
 		"set -C", // a restart of the unit must not repeat the hook
 		"cd / && echo $$ >" + file(pidFile) + " || exit",
 		"unset NOTIFY_SOCKET WATCHDOG_PID WATCHDOG_USEC",
-		"export NEEDRESTART_SUSPEND=1 INCUS_DIR=" + quote(h.stateDir), // needrestart would restart the unit after an update of libc
-		strings.Join(collect.Map(command, quote), " ") + " </dev/null >" + file(outputFile) + " 2>&1",
+		// needrestart would restart the unit after an update of libc.
+		"export NEEDRESTART_SUSPEND=1 INCUS_DIR=" + textfmt.ShellQuote(h.stateDir),
+		strings.Join(collect.Map(command, textfmt.ShellQuote), " ") + " </dev/null >" + file(outputFile) + " 2>&1",
 		"echo $? 1<>" + file(statusFile),
 	}
 	path = filepath.Join(dir, scriptFile)
 	return path, os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o600)
 }
-
-// quote returns a word of the shell with that text.
-func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
 
 // startUnit runs a script in a transient unit. What the hook leaves in the background, such as a delayed reboot, outlives the unit.
 func startUnit(ctx context.Context, run Run, script string) error {

@@ -62,16 +62,6 @@ func ParseSize(value string) (uint64, error) {
 	return uint64(bytes), nil
 }
 
-// FormatSize formats a size in the largest binary unit that divides it.
-func FormatSize(bytes uint64) string {
-	for i, unit := range []string{"EiB", "PiB", "TiB", "GiB", "MiB", "KiB"} {
-		if n := uint64(1) << (60 - 10*i); bytes >= n && bytes%n == 0 {
-			return decimal(bytes/n) + unit
-		}
-	}
-	return decimal(bytes) + "B"
-}
-
 // roundUp returns the next multiple of unit.
 func roundUp(bytes, unit uint64) uint64 { return (bytes + unit - 1) / unit * unit }
 

@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/durable"
+	"incusd/internal/shared/textfmt"
 )
 
 const (
@@ -149,7 +150,8 @@ func (h host) growLoop(ctx context.Context, before, next Pool, use func(device s
 	case current == size && recorded >= size: // otherwise an interrupted resize may have grown only the file
 		return nil
 	case current > size:
-		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the pool has %s and cannot shrink", "size", FormatSize(current))
+		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the pool has %s and cannot shrink", "size",
+			textfmt.ExactSize(current))
 	}
 	err = h.resizeLoop(ctx, next, int64(size), use)
 	if err != nil && !interrupted(err) { // an interrupted tool may have used the new space
@@ -181,7 +183,7 @@ func chosenSize(p Pool, size uint64) map[string]string {
 	if p.Config["size"] != "" {
 		return map[string]string{}
 	}
-	return map[string]string{"size": FormatSize(size)}
+	return map[string]string{"size": textfmt.ExactSize(size)}
 }
 
 // loopDevice returns the loop device of a file, or "" if it has none.

@@ -403,7 +403,4 @@ func TestSchema(t *testing.T) {
 			t.Errorf("%q is %d", text, n)
 		}
 	}
-	if got := FormatSize(9 << 30); got != "9GiB" {
-		t.Error(got)
-	}
 }

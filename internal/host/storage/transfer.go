@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/host/archive"
 	"incusd/internal/host/storage/delta"
 	"incusd/internal/host/storage/link"
+	"incusd/internal/shared/textfmt"
 )
 
 // A transfer consists of rounds. In each, the receiver states what it has and wants in a hello, and then answers the sender's
@@ -241,6 +241,7 @@ func (m *meter) flush() {
 	m.reported = time.Now()
 	if m.report != nil && m.name != "" {
 		total := float64(m.conn.Bytes())
-		m.report(fmt.Sprintf("%s: %s (%s/s)", m.name, archive.Size(total), archive.Size(total/max(time.Since(m.begun).Seconds(), 0.001))))
+		m.report(fmt.Sprintf("%s: %s (%s/s)",
+			m.name, textfmt.DecimalSize(total), textfmt.DecimalSize(total/max(time.Since(m.begun).Seconds(), 0.001))))
 	}
 }

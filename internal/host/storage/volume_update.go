@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // UpdateVolume changes the name, project, size or options of a volume from before to next. It refuses a name that is
@@ -106,7 +107,7 @@ func checkFits(v Volume, used, quota uint64) error {
 func checkGrowth(v Volume, r Resize) error {
 	if r.To < r.From {
 		return api.Errorf(api.ConfigInvalid, "Invalid value for option %q: the volume %q has %s and cannot shrink",
-			"size", cmp.Or(v.Name, v.ID), FormatSize(r.From)).
+			"size", cmp.Or(v.Name, v.ID), textfmt.ExactSize(r.From)).
 			WithHint("create a smaller volume and copy the data")
 	}
 	return nil

@@ -108,6 +108,3 @@ func unquote(text string) (string, error) {
 	}
 	return string(value), nil
 }
-
-// quote returns a value as one word of the shell.
-func quote(value string) string { return "'" + strings.ReplaceAll(value, "'", `'\''`) + "'" }

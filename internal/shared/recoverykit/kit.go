@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // The variables that every kit has.
@@ -55,9 +56,9 @@ func Format(name string, c api.BackupConnection) ([]byte, error) {
 	}
 	var text strings.Builder
 	fmt.Fprintf(&text, header, name)
-	fmt.Fprintf(&text, "%s=%s\n%s=%s\n", URLVariable, quote(c.URL), PasswordVariable, quote(c.Password))
+	fmt.Fprintf(&text, "%s=%s\n%s=%s\n", URLVariable, textfmt.ShellQuote(c.URL), PasswordVariable, textfmt.ShellQuote(c.Password))
 	for _, variable := range slices.Sorted(maps.Keys(c.Environment)) {
-		fmt.Fprintf(&text, "%s=%s\n", variable, quote(c.Environment[variable]))
+		fmt.Fprintf(&text, "%s=%s\n", variable, textfmt.ShellQuote(c.Environment[variable]))
 	}
 	return []byte(text.String()), nil
 }

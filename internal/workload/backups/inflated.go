@@ -11,6 +11,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/restic"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -54,7 +55,7 @@ func (v measuredVolume) checkLength() error {
 	}
 	const format = "With their holes, links and copies, the files of %s are %s long, and a restricted project may back up %s; " +
 		"the longest is %+.200q"
-	return api.Errorf(api.ProjectLimit, format, v.name, archive.Size(v.Total), archive.Size(limit), v.Longest).
+	return api.Errorf(api.ProjectLimit, format, v.name, textfmt.DecimalSize(v.Total), textfmt.DecimalSize(limit), v.Longest).
 		WithHint("truncate or delete that file or others; the limit is %d times the size of the disk, and at most %d TiB more than it",
 			lengthFactor, archive.MaxSparse>>40)
 }

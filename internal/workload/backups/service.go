@@ -14,10 +14,10 @@ import (
 	"incusd/internal/base/lock"
 	"incusd/internal/config/schema"
 	"incusd/internal/controller"
-	"incusd/internal/host/archive"
 	"incusd/internal/host/restic"
 	"incusd/internal/host/storage"
 	"incusd/internal/peer"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/images"
@@ -127,7 +127,7 @@ func stepProgress(progress func(string), step string) restic.Progress {
 	return func(done, total int64) {
 		if total > 0 && time.Since(shown) >= 500*time.Millisecond {
 			shown = time.Now()
-			progress(fmt.Sprintf("%s: %s of %s", step, archive.Size(float64(done)), archive.Size(float64(total))))
+			progress(fmt.Sprintf("%s: %s of %s", step, textfmt.DecimalSize(done), textfmt.DecimalSize(total)))
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"incusd/internal/base/collect"
 	"incusd/internal/config/schedule"
 	"incusd/internal/config/schema"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -228,7 +229,7 @@ func RepositoryProblems(view *state.View, r *state.BackupRepository, now time.Ti
 	m := r.Maintenance
 	add(m.Damage != "", "a check has found damage; after a repair, run incus backup verify %s: %s", r.Name, m.Damage)
 	add(r.Vanished > 0, "%s vanished; incus backup verify %s names them; if that is intended, run: incus backup repo acknowledge %[2]s",
-		api.Counted(r.Vanished, "backup"), r.Name)
+		textfmt.Count(r.Vanished, "backup"), r.Name)
 	add(r.Superseded, "it is paused, because a cluster that was rebuilt or recovered from this one uses it; shut this cluster down, "+
 		"or shut the other one down and run: incus backup repo resume %s", r.Name)
 	add(r.Paused && !r.Superseded, "it is paused, so nothing is backed up; resume with: incus backup repo resume %s", r.Name)
@@ -239,13 +240,13 @@ func RepositoryProblems(view *state.View, r *state.BackupRepository, now time.Ti
 		add(m.Failure == "" && isOverdue(setting(r, schema.RepositoryMaintenance), r.ID, m.LastRun, now.Add(-24*time.Hour)),
 			"its maintenance is overdue")
 		if late := overdueImages(view, r, now); len(late) > 0 {
-			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause", api.Counted(len(late), "image"), late[0].Fingerprint)
+			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause", textfmt.Count(len(late), "image"), late[0].Fingerprint)
 		}
 	}
 	isUnsaved := func(i *state.Image) bool { return r.IsDefault() && !view.HasRecordedBackup(r, i.Fingerprint) }
 	if lost := collect.Filter(lostImages(view), isUnsaved); len(lost) > 0 {
 		add(true, "it lacks %s that no member has either, such as %.12s; import or delete each",
-			api.Counted(len(lost), "image"), lost[0].Fingerprint)
+			textfmt.Count(len(lost), "image"), lost[0].Fingerprint)
 	}
 	add(!r.KitConfirmed, "store its recovery kit outside the cluster, and then run: incus backup repo confirm %s --kit FILE", r.Name)
 	return problems

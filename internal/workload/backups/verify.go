@@ -9,6 +9,7 @@ import (
 	"incusd/api"
 	"incusd/internal/base/collect"
 	"incusd/internal/server/operations"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -67,7 +68,7 @@ func (in *inspection) findingsError(r *state.BackupRepository) error {
 		return defects
 	}
 	message := fmt.Sprintf("%s vanished from %q: %s",
-		api.Counted(len(in.vanished), "backup"), r.Name, listSome(collect.Map(in.vanished, vanishedBackup.String)))
+		textfmt.Count(len(in.vanished), "backup"), r.Name, listSome(collect.Map(in.vanished, vanishedBackup.String)))
 	hint := "find out who has deleted them; to give them up, run: incus backup repo acknowledge " + r.Name
 	if defects != nil {
 		message, hint = defects.Message+". "+message, defects.Hint+". Then "+hint

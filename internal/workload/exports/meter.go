@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"incusd/internal/host/archive"
+	"incusd/internal/shared/textfmt"
 )
 
 // progressInterval is the least time between two progress reports.
@@ -31,6 +31,6 @@ func (m *meter) add(n int) {
 	m.bytes += int64(n)
 	if m.progress != nil && time.Since(m.shown) > progressInterval {
 		m.shown = time.Now()
-		m.progress(fmt.Sprintf("%s (%s/s)", archive.Size(float64(m.bytes)), archive.Size(float64(m.bytes)/m.shown.Sub(m.begun).Seconds())))
+		m.progress(fmt.Sprintf("%s (%s/s)", textfmt.DecimalSize(m.bytes), textfmt.DecimalSize(float64(m.bytes)/m.shown.Sub(m.begun).Seconds())))
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/durable"
-	"incusd/internal/host/archive"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -69,7 +69,7 @@ type quotaWriter struct {
 func (w *quotaWriter) Write(p []byte) (int, error) {
 	w.written += int64(len(p))
 	if w.written > w.room {
-		left := archive.Size(float64(w.room))
+		left := textfmt.DecimalSize(w.room)
 		return 0, api.Errorf(api.ProjectLimit, "The backup exceeds the %s that project %q has left for stored backups", left, w.project).
 			WithHint("delete stored backups, or use incus export, which stores none")
 	}

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/base/wait"
 	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
+	"incusd/internal/shared/textfmt"
 )
 
 // extract unpacks the files of an image into a directory: its rootfs, metadata.yaml, templates and config.json.
@@ -204,5 +205,5 @@ func (m *meter) add(n int) {
 
 // speed writes bytes per second.
 func speed(n int64, took time.Duration) string {
-	return archive.Size(float64(n) / max(took.Seconds(), 0.001))
+	return textfmt.DecimalSize(float64(n) / max(took.Seconds(), 0.001))
 }

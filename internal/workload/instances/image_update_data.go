@@ -12,8 +12,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
-	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/rootdiff"
 	"incusd/internal/workload/instances/spec"
@@ -77,11 +77,11 @@ func checkAliases(ctx context.Context, i *state.Instance, rootDir, nextDir strin
 		return err
 	}
 	hint := fmt.Sprintf("take a snapshot with --with-volumes; between a stop and a start, run incus config device set %s %s",
-		commandTarget(i), application.JoinWords([]string{alias.Disk, "path=" + alias.MountPoint}))
+		commandTarget(i), textfmt.ShellWords(alias.Disk, "path="+alias.MountPoint))
 	hint += "\n  if the program needs both paths: attach the same source there with a second device"
 	if alias.Subpath != "" {
 		hint = fmt.Sprintf("attach that part of the disk too: incus config device add %s NAME disk pool=POOL %s",
-			commandTarget(i), application.JoinWords([]string{"source=VOLUME" + alias.Subpath, "path=" + alias.MountPoint}))
+			commandTarget(i), textfmt.ShellWords("source=VOLUME"+alias.Subpath, "path="+alias.MountPoint))
 	}
 	isMountPoint := alias.Subpath == "" && archive.Resolve(filepath.Join(rootDir, "rootfs"), alias.Path) == alias.Path
 	if !isMountPoint {
@@ -244,7 +244,7 @@ func errDataLoss(i *state.Instance, data []rootdiff.Change) error {
 		}
 	}
 	if len(movable) > 0 {
-		steps = append(steps, fmt.Sprintf("to move them into volumes: incus persist %s %s", commandTarget(i), application.JoinWords(movable)))
+		steps = append(steps, fmt.Sprintf("to move them into volumes: incus persist %s %s", commandTarget(i), textfmt.ShellWords(movable...)))
 	}
 	steps = append(steps, "to drop them: add --discard, or list their paths in "+api.ApplicationDisposableKey)
 	list := listChanges(data, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q (%s)", c.Path, c.Reason) })

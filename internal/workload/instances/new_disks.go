@@ -12,9 +12,9 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
-	"incusd/internal/config/application"
 	"incusd/internal/host/archive"
 	"incusd/internal/server/operations"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -140,7 +140,7 @@ func (c diskChange) errHides(v cover) *api.Error {
 			"the volume: incus storage volume file push", v.obstacle)
 	}
 	return err.WithHint("stop the instance and attach the volume to it, which copies the files; or move them into a new volume during a "+
-		"restart: incus persist %s %s", commandTarget(c.instance), application.JoinWords([]string{v.point}))
+		"restart: incus persist %s %s", commandTarget(c.instance), textfmt.ShellWords(v.point))
 }
 
 // A coverPolicy decides about a cover whose files cannot be copied. An error refuses the change.

@@ -11,8 +11,8 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
-	"incusd/internal/host/archive"
 	"incusd/internal/host/storage"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -221,7 +221,7 @@ func (c *checker) checkSpace(ctx context.Context, m *state.Move, free Capacity) 
 		needed[v.To.Pool] += size
 		if needed[v.To.Pool] > available {
 			return nil, api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
-				describePool(c.view, v.To.Pool, m.Target), archive.Size(float64(max(available, 0))), archive.Size(float64(needed[v.To.Pool]))).
+				describePool(c.view, v.To.Pool, m.Target), textfmt.DecimalSize(available), textfmt.DecimalSize(needed[v.To.Pool])).
 				WithHint("free space there, or choose another member or pool")
 		}
 	}

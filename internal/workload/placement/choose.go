@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -205,11 +206,11 @@ func (req *Request) lack(c *Candidate) string {
 	case c.Stopping:
 		return shuttingDown
 	case memory.lacks(req.Memory):
-		return fmt.Sprintf("not enough memory: %s free, %s needed", formatSize(memory.Free), formatSize(req.Memory))
+		return fmt.Sprintf("not enough memory: %s free, %s needed", textfmt.Size(memory.Free), textfmt.Size(req.Memory))
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.Disk)) {
 		if pool := c.Capacity.Pools[name]; pool.lacks(req.Disk[name]) && c.ID != req.Holder {
-			return fmt.Sprintf("not enough space in storage pool %q: %s free, %s needed", name, formatSize(pool.Free), formatSize(req.Disk[name]))
+			return fmt.Sprintf("not enough space in storage pool %q: %s free, %s needed", name, textfmt.Size(pool.Free), textfmt.Size(req.Disk[name]))
 		}
 	}
 	return ""
@@ -219,7 +220,7 @@ func (req *Request) lack(c *Candidate) string {
 func (req *Request) lowPool(c *Candidate) string {
 	for _, name := range slices.Sorted(maps.Keys(req.Disk)) {
 		if pool := c.Capacity.Pools[name]; pool.isLow(req.Disk[name], poolHeadroom) || pool.lacks(req.DiskLimit[name]) {
-			return fmt.Sprintf("low on space in storage pool %q: %s free", name, formatSize(pool.Free))
+			return fmt.Sprintf("low on space in storage pool %q: %s free", name, textfmt.Size(pool.Free))
 		}
 	}
 	if c.Unasked {
@@ -236,9 +237,9 @@ func (req *Request) lowMemory(c *Candidate) string {
 	case c.Unasked:
 		return "free memory not measured"
 	case memory.isLow(req.Memory, memoryHeadroom), memory.lacks(limit):
-		return fmt.Sprintf("low on memory: %s free", formatSize(memory.Free))
+		return fmt.Sprintf("low on memory: %s free", textfmt.Size(memory.Free))
 	case memory.Total > 0 && committed+max(limit, 1) > memory.Total:
-		return fmt.Sprintf("memory limits already add up to %s of %s", formatSize(committed), formatSize(memory.Total))
+		return fmt.Sprintf("memory limits already add up to %s of %s", textfmt.Size(committed), textfmt.Size(memory.Total))
 	}
 	return ""
 }
@@ -366,11 +367,4 @@ func (d Decision) err() error {
 		return nil
 	}
 	return api.Errorf(api.Unavailable, "Couldn't find a cluster member for the instance").WithHint("%s; see incus cluster list", d.Explain())
-}
-
-func formatSize(bytes int64) string {
-	if bytes < 1<<30 {
-		return fmt.Sprintf("%dMiB", max(bytes, 0)>>20)
-	}
-	return fmt.Sprintf("%.1fGiB", float64(bytes)/(1<<30))
 }

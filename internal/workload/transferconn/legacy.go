@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/archive"
 	"incusd/internal/peer"
+	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
 
@@ -98,7 +99,7 @@ func (r *progressReader) Read(p []byte) (int, error) {
 	if now := time.Now(); now.Sub(r.reported) >= time.Second {
 		r.reported = now
 		total := float64(r.read)
-		r.progress(fmt.Sprintf("%s: %s (%s/s)", r.name, archive.Size(total), archive.Size(total/max(now.Sub(r.begun).Seconds(), 0.001))))
+		r.progress(fmt.Sprintf("%s: %s (%s/s)", r.name, textfmt.DecimalSize(total), textfmt.DecimalSize(total/max(now.Sub(r.begun).Seconds(), 0.001))))
 	}
 	return n, err
 }

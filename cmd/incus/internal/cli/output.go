@@ -133,20 +133,3 @@ func YesNo(b bool) string {
 	}
 	return "NO"
 }
-
-// FormatSize formats a size with binary units.
-func FormatSize(bytes uint64) string { return formatBytes(float64(bytes), 1024, "KMGTPE", "iB") }
-
-// FormatTraffic formats a byte count with decimal units, as is customary for networks.
-func FormatTraffic(bytes int64) string { return formatBytes(float64(bytes), 1000, "kMGTPE", "B") }
-
-func formatBytes(bytes, unit float64, prefixes, suffix string) string {
-	if bytes < unit {
-		return fmt.Sprintf("%.0fB", bytes)
-	}
-	size, i := bytes/unit, 0
-	for size >= unit && i < len(prefixes)-1 {
-		size, i = size/unit, i+1
-	}
-	return fmt.Sprintf("%.2f%c%s", size, prefixes[i], suffix)
-}

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // WaitBounded is Wait, limited to OperationTimeout.
@@ -137,11 +138,11 @@ func (t *Transfer) Write(p []byte) (int, error) {
 	t.n += int64(len(p))
 	if now := time.Now(); now.Sub(t.lastUpdate) > 200*time.Millisecond {
 		t.lastUpdate = now
-		speed := fmt.Sprintf("%.2fMB/s", float64(t.n)/1e6/max(now.Sub(t.start).Seconds(), 0.001))
+		speed := textfmt.DecimalSize(float64(t.n)/max(now.Sub(t.start).Seconds(), 0.001)) + "/s"
 		if t.total > 0 {
 			t.show(fmt.Sprintf("%s: %d%% (%s)", t.title, t.n*100/t.total, speed))
 		} else {
-			t.show(fmt.Sprintf("%s: %.2fMB (%s)", t.title, float64(t.n)/1e6, speed))
+			t.show(fmt.Sprintf("%s: %s (%s)", t.title, textfmt.DecimalSize(t.n), speed))
 		}
 	}
 	return len(p), nil

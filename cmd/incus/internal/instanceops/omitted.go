@@ -3,13 +3,13 @@ package instanceops
 import (
 	"context"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/textfmt"
 )
 
 // A Volume is a custom volume that is attached to an instance.
@@ -120,8 +120,6 @@ func (at *Attachments) WarnNotCopied(destination, project string, devices map[st
 	}
 }
 
-var plainWord = regexp.MustCompile(`^[\w.,:/@%=-]+$`)
-
 // warn prints a warning that ends with a subcommand of "incus storage volume", quoted for a shell.
 func (at *Attachments) warn(v Volume, text string, args ...string) {
 	if at.member != "" { // another member may have a volume of the same name
@@ -130,17 +128,5 @@ func (at *Attachments) warn(v Volume, text string, args ...string) {
 	if at.app.Project != "" {
 		args = append(args, "--project", at.app.Project)
 	}
-	at.app.Warnf("the attached volume %q %s: incus storage volume %s", v.Name, text, ShellWords(args...))
-}
-
-// ShellWords joins arguments, quoted for a shell.
-func ShellWords(args ...string) string {
-	var words []string
-	for _, arg := range args {
-		if !plainWord.MatchString(arg) {
-			arg = "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
-		}
-		words = append(words, arg)
-	}
-	return strings.Join(words, " ")
+	at.app.Warnf("the attached volume %q %s: incus storage volume %s", v.Name, text, textfmt.ShellWords(args...))
 }

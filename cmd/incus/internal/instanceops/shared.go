@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/textfmt"
 )
 
 // Several instances may attach one custom volume. That is intended for shared files, but corrupts a database. A failed request only
@@ -102,14 +103,15 @@ func (at *Attachments) separation(i *api.Instance, v Volume, disks []string) []s
 	if at.member != "" {
 		args = append(args, "--target", at.member, "--destination-target", at.member)
 	}
-	commands := []string{"incus storage volume copy " + ShellWords(args...) + api.ProjectFlag(i.Project)}
+	commands := []string{"incus storage volume copy " + textfmt.ShellWords(args...) + api.ProjectFlag(i.Project)}
 	for _, disk := range disks {
 		verb := "set"
 		if i.Devices[disk] == nil { // it comes from a profile
 			verb = "override"
 		}
 		source := "source=" + own + strings.TrimPrefix(i.ExpandedDevices[disk]["source"], v.Name)
-		commands = append(commands, "incus config device "+ShellWords(verb, at.remote+i.Name, disk, source)+api.ProjectFlag(i.Project))
+		commands = append(commands,
+			"incus config device "+textfmt.ShellWords(verb, at.remote+i.Name, disk, source)+api.ProjectFlag(i.Project))
 	}
 	return commands
 }

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/textfmt"
 )
 
 // DryRun checks the join in p, and prints its plan. It changes nothing.
@@ -79,7 +80,8 @@ func printPlan(w io.Writer, plan *api.JoinPlan) {
 	if len(plan.Conflicts) > 0 {
 		outcome = "which cannot join with it yet"
 	}
-	fmt.Fprintf(w, "This server has %s and %s, %s:\n", api.Counted(plan.Instances, "instance"), api.Counted(plan.Volumes, "volume"), outcome)
+	fmt.Fprintf(w, "This server has %s and %s, %s:\n",
+		textfmt.Count(plan.Instances, "instance"), textfmt.Count(plan.Volumes, "volume"), outcome)
 	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, change := range plan.Changes {
 		fmt.Fprintf(columns, "  %s\t%s\t%s\n", change.Entity, api.DataItem{Project: change.Project, Name: change.Name}, change.Effect)

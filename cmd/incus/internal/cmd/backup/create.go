@@ -12,6 +12,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/textfmt"
 )
 
 func createCommand(a *cli.App) *cobra.Command {
@@ -182,7 +183,7 @@ func (cr *creator) backUp(ctx context.Context, subject api.BackupStatus) error {
 	cr.output.Lock()
 	defer cr.output.Unlock()
 	result := fmt.Sprintf("Backup %s of %s created in %s (size %s, added %s)",
-		shortID(b), name, b.Repository, formatSize(b.Size), formatSize(b.Added))
+		shortID(b), name, b.Repository, textfmt.Size(b.Size), textfmt.Size(b.Added))
 	if len(b.OmittedDisks) > 0 {
 		result += ", but " + cli.IncompleteBackup(b.OmittedDisks)
 	}

@@ -14,15 +14,14 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
-
-func formatSize(bytes int64) string { return cli.FormatSize(uint64(max(bytes, 0))) }
 
 func sizeCell(f table.Format, bytes int64) string {
 	if f.Raw {
 		return strconv.FormatInt(bytes, 10)
 	}
-	return formatSize(bytes)
+	return textfmt.Size(bytes)
 }
 
 func backupColumns(a *cli.App, f table.Format) []listing.Column[api.OffsiteBackup] {

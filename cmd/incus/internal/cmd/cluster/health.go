@@ -16,6 +16,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // memberHealth is the leader's view of each member, by name. It is fetched only if a health column is shown.
@@ -47,7 +48,7 @@ func (h memberHealth) columns(date func(time.Time) string) []listing.Column[api.
 		}},
 		{Key: 'c', Title: "LAST CONTACT", Cell: func(m api.ClusterMember) string {
 			if ago := h[m.ServerName].LastContactMS; ago != nil {
-				return formatMillis(*ago)
+				return textfmt.Milliseconds(*ago)
 			}
 			return unknown
 		}},
@@ -65,18 +66,6 @@ func rebootColumns(reasons *map[string]string) []listing.Column[api.ClusterMembe
 		}
 		return cli.YesNo(reason != "")
 	}}}
-}
-
-// formatMillis formats milliseconds as a duration, rounded to seconds from one second up.
-func formatMillis(milliseconds int64) string {
-	t := time.Duration(milliseconds) * time.Millisecond
-	if t >= time.Second {
-		t = t.Round(time.Second)
-	}
-	if t == 0 {
-		return "0ms"
-	}
-	return t.String()
 }
 
 // raftInfo is the output of "cluster info --raft".
@@ -115,7 +104,7 @@ func showRaft(ctx context.Context, a *cli.App, c *client.Client, name string) er
 		LastContact: unknown, OfflineSince: m.OfflineSince,
 	}}
 	if m.LastContactMS != nil {
-		info.Raft.LastContact = formatMillis(*m.LastContactMS)
+		info.Raft.LastContact = textfmt.Milliseconds(*m.LastContactMS)
 	}
 	switch info.ClusterMemberState, err = c.MemberState(ctx, name); {
 	case err == nil:

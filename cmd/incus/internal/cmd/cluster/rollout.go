@@ -15,6 +15,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/clusterops"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 func rolloutCommand(a *cli.App) *cobra.Command {
@@ -253,9 +254,9 @@ func reportEnd(a *cli.App, r *api.Rollout) error {
 		return cli.Errorf(api.Conflict, "%s", r.Reason).WithHint("%s", r.Hint)
 	}
 	skipped := slices.DeleteFunc(slices.Clone(r.Members), func(m api.RolloutMember) bool { return m.Step == api.RolloutStepDone })
-	result := "Rebooted " + countOf(len(r.Members)-len(skipped), "member")
+	result := "Rebooted " + textfmt.Count(len(r.Members)-len(skipped), "member")
 	if r.Action == api.RolloutUpgrade {
-		result = fmt.Sprintf("Installed version %s on %s", r.Version, countOf(len(r.Members)-len(skipped), "member"))
+		result = fmt.Sprintf("Installed version %s on %s", r.Version, textfmt.Count(len(r.Members)-len(skipped), "member"))
 	}
 	if len(skipped) > 0 {
 		result += "; skipped " + strings.Join(cli.NamesOf(skipped, func(m api.RolloutMember) string { return m.Name }), ", ")

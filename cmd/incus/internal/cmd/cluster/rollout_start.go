@@ -13,6 +13,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // rolloutOptions are the flags of reboot and upgrade.
@@ -175,7 +176,7 @@ func (o *rolloutOptions) run(ctx context.Context, a *cli.App, c *client.Client) 
 		}
 		return false, nil
 	}
-	question := fmt.Sprintf("%s %s? (yes/no) [default=no]: ", actionTitles[plan.Action], countOf(len(plan.Members), "member"))
+	question := fmt.Sprintf("%s %s? (yes/no) [default=no]: ", actionTitles[plan.Action], textfmt.Count(len(plan.Members), "member"))
 	if err := a.ConfirmUnless(ctx, o.force, question); err != nil {
 		return false, err
 	}

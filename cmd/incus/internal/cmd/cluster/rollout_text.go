@@ -15,13 +15,6 @@ import (
 
 var actionTitles = map[string]string{api.RolloutReboot: "Reboot", api.RolloutUpgrade: "Upgrade"}
 
-func countOf(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
 func joinNonEmpty(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), separator)
 }

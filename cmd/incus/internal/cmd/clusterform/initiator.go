@@ -22,6 +22,7 @@ import (
 	"incusd/cmd/incus/internal/prompt"
 	"incusd/cmd/incus/internal/session"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // An initiator opens the session, selects the joiners, bootstraps the cluster if necessary, and admits them.
@@ -311,10 +312,7 @@ func (h *initiator) show(g session.Guest, unmarked map[string]bool) {
 	if unmarked[g.Name] {
 		mark = " "
 	}
-	disks := fmt.Sprintf("%d empty disks", len(g.Disks))
-	if len(g.Disks) == 1 {
-		disks = "1 empty disk"
-	}
+	disks := textfmt.Count(len(g.Disks), "empty disk")
 	host, _, err := net.SplitHostPort(g.Address)
 	if err != nil {
 		host = g.Address
@@ -422,7 +420,7 @@ func (h *initiator) askKey(ctx context.Context, g session.Guest, key api.Cluster
 	question := fmt.Sprintf("%s: %s of the %s %q", sanitize(g.Name), key.Key, strings.ReplaceAll(key.Entity, "-", " "), key.Name)
 	fallback := key.Value
 	if key.Entity == "storage-pool" && key.Key == "source" && len(g.Disks) > 0 && (fallback == "" || strings.HasPrefix(fallback, "/dev/")) {
-		known := cli.NamesOf(g.Disks, func(disk session.Disk) string { return sanitize(disk.Path) + " " + cli.FormatSize(disk.Size) })
+		known := cli.NamesOf(g.Disks, func(disk session.Disk) string { return sanitize(disk.Path) + " " + textfmt.Size(disk.Size) })
 		question += " (empty: " + strings.Join(known, ", ") + ")"
 		if fallback != "" {
 			fallback = sanitize(g.Disks[0].Path)

@@ -17,6 +17,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // NewCommand returns "incus image".
@@ -65,12 +66,10 @@ func imageColumns(a *cli.App) []listing.Column[api.Image] {
 		{Key: 'd', Title: "DESCRIPTION", Cell: func(i api.Image) string { return i.Properties["description"] }},
 		{Key: 'a', Title: "ARCHITECTURE", Cell: func(i api.Image) string { return i.Architecture }},
 		{Key: 't', Title: "TYPE", Cell: func(i api.Image) string { return strings.ToUpper(i.Type) }},
-		{Key: 's', Title: "SIZE", Cell: func(i api.Image) string { return imageSize(i.Size) }},
+		{Key: 's', Title: "SIZE", Cell: func(i api.Image) string { return textfmt.ImageSize(i.Size) }},
 		{Key: 'u', Title: "UPLOAD DATE", Cell: func(i api.Image) string { return a.FormatTime(i.UploadedAt) }},
 	}
 }
-
-func imageSize(n int64) string { return fmt.Sprintf("%.2fMiB", float64(n)/(1<<20)) }
 
 func aliasNames(i api.Image) []string {
 	return cli.NamesOf(i.Aliases, func(a api.ImageAlias) string { return a.Name })
@@ -210,7 +209,7 @@ func describeImage(a *cli.App, i *api.Image) string {
 		return a.FormatTime(t)
 	}
 	line("Fingerprint: %s", i.Fingerprint)
-	line("Size: %s", imageSize(i.Size))
+	line("Size: %s", textfmt.ImageSize(i.Size))
 	line("Architecture: %s", i.Architecture)
 	line("Type: %s", i.Type)
 	line("Public: %s", strings.ToLower(cli.YesNo(i.Public)))

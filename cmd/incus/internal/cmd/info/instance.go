@@ -13,6 +13,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // showInstance prints the details and state of an instance, followed by the named log file unless log is empty.
@@ -99,7 +100,7 @@ func writeBackups(a *cli.App, backups []api.InstanceBackup) error {
 func writeState(o outline, s *api.InstanceState) {
 	size := func(o outline, name string, bytes int64) {
 		if bytes > 0 {
-			o.line(name, cli.FormatSize(uint64(bytes)))
+			o.line(name, textfmt.Size(bytes))
 		}
 	}
 	o.line("Processes", strconv.FormatInt(s.Processes, 10))
@@ -140,8 +141,8 @@ func writeNetwork(o outline, n api.InstanceStateNetwork) {
 	if n.MTU != 0 {
 		o.line("MTU", strconv.Itoa(n.MTU))
 	}
-	o.line("Bytes received", cli.FormatTraffic(n.Counters.BytesReceived))
-	o.line("Bytes sent", cli.FormatTraffic(n.Counters.BytesSent))
+	o.line("Bytes received", textfmt.DecimalSize(n.Counters.BytesReceived))
+	o.line("Bytes sent", textfmt.DecimalSize(n.Counters.BytesSent))
 	o.line("Packets received", strconv.FormatInt(n.Counters.PacketsReceived, 10))
 	o.line("Packets sent", strconv.FormatInt(n.Counters.PacketsSent, 10))
 	if len(n.Addresses) > 0 {

@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/textfmt"
 )
 
 // printResources prints the hardware of a host, with blank lines between sections. Empty sections are omitted.
@@ -78,7 +79,7 @@ func writeSocket(o outline, s api.ResourcesCPUSocket) {
 	if len(s.Cache) > 0 {
 		o.section("Caches", func(o outline) {
 			for _, c := range s.Cache {
-				o.item("Level %d (type: %s): %s", c.Level, c.Type, cli.FormatSize(c.Size))
+				o.item("Level %d (type: %s): %s", c.Level, c.Type, textfmt.Size(c.Size))
 			}
 		})
 	}
@@ -146,9 +147,9 @@ func writeMemory(o outline, m api.ResourcesMemory) {
 // writeMemoryUsage writes free, used and total memory. used may briefly exceed total, because they are sampled
 // separately.
 func writeMemoryUsage(o outline, used, total uint64) {
-	o.line("Free", cli.FormatSize(total-min(used, total)))
-	o.line("Used", cli.FormatSize(used))
-	o.line("Total", cli.FormatSize(total))
+	o.line("Free", textfmt.Size(total-min(used, total)))
+	o.line("Used", textfmt.Size(used))
+	o.line("Total", textfmt.Size(total))
 }
 
 // nameWithID returns "name (id)", or whichever of the two is known.
@@ -207,7 +208,7 @@ func writeDisk(o outline, d api.ResourcesStorageDisk) {
 	o.line("Model", d.Model)
 	o.line("Serial", d.Serial)
 	o.line("Type", d.Type)
-	o.line("Size", cli.FormatSize(d.Size))
+	o.line("Size", textfmt.Size(d.Size))
 	if d.RPM > 0 {
 		o.line("RPM", fmt.Sprint(d.RPM))
 	}
@@ -221,7 +222,7 @@ func writeDisk(o outline, d api.ResourcesStorageDisk) {
 				o.line("ID", p.ID)
 				o.line("Device", p.Device)
 				o.line("Read-Only", fmt.Sprint(p.ReadOnly))
-				o.line("Size", cli.FormatSize(p.Size))
+				o.line("Size", textfmt.Size(p.Size))
 			}
 		})
 	}

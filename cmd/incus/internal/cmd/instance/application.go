@@ -12,7 +12,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/cmd/file"
-	"incusd/cmd/incus/internal/instanceops"
+	"incusd/internal/shared/textfmt"
 )
 
 // warnAboutApplication warns of the image's volumes that are on the root disk, and of oci.* keys on a system container. arg is the
@@ -29,7 +29,7 @@ func warnAboutApplication(a *cli.App, arg string, i *api.Instance, known []strin
 	for _, dir := range api.ParseList(i.Config[api.ApplicationVolumesKey]) {
 		if diskAt(i, dir) == "" && !slices.Contains(known, dir) {
 			a.Noticef("Warning: The image keeps data in %q, which is on the root disk: a rebuild erases it.\n"+
-				"Hint: %s: incus persist %s%s", dir, advice, instanceops.ShellWords(remote+i.Name, dir), api.ProjectFlag(i.Project))
+				"Hint: %s: incus persist %s%s", dir, advice, textfmt.ShellWords(remote+i.Name, dir), api.ProjectFlag(i.Project))
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/instanceops"
+	"incusd/internal/shared/textfmt"
 )
 
 // This file translates the parts of "incus launch" that follow "docker run" into keys and devices.
@@ -147,7 +148,7 @@ func applyProgramFlags(ctx context.Context, a *cli.App, c *client.Client, config
 		return nil
 	}
 	if len(command) > 0 {
-		config[api.ApplicationCommandKey] = instanceops.ShellWords(command...)
+		config[api.ApplicationCommandKey] = textfmt.ShellWords(command...)
 	}
 	if len(empty) > 0 {
 		config[api.ApplicationEmptyVariablesKey] = strings.Join(append(api.ParseList(config[api.ApplicationEmptyVariablesKey]), empty...), ",")

@@ -13,6 +13,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/instanceops"
 	"incusd/cmd/incus/internal/prompt"
+	"incusd/internal/shared/textfmt"
 )
 
 func deleteCommand(a *cli.App) *cobra.Command {
@@ -73,7 +74,7 @@ func checkWordOrder(cmd *cobra.Command, a *cli.App, args []string) error {
 	}
 	refusal := api.Errorf(api.BadRequest, "%q is a command and not an instance; nothing was deleted", args[0])
 	if meant, _, _ := group.Find([]string{"delete"}); meant != group {
-		return refusal.WithHint("did you mean %s %s?", meant.CommandPath(), instanceops.ShellWords(args[1:]...))
+		return refusal.WithHint("did you mean %s %s?", meant.CommandPath(), textfmt.ShellWords(args[1:]...))
 	}
 	return refusal.WithHint("see %s --help", group.CommandPath())
 }

@@ -9,7 +9,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/cmd/incus/internal/instanceops"
+	"incusd/internal/shared/textfmt"
 )
 
 // A deleted instance leaves its volumes. A new instance of the same name must not get an empty volume in their place unasked.
@@ -32,13 +32,13 @@ func describeKept(i *api.Instance, volume api.StorageVolume, dir string) (messag
 		place, target = " on "+volume.Location, " --target "+volume.Location
 	}
 	pool, project := rootDisk(i.ExpandedDevices)["pool"], api.ProjectFlag(i.Project)
-	use := "incus storage volume attach " + instanceops.ShellWords(pool, volume.Name, i.Name, dir) + project
+	use := "incus storage volume attach " + textfmt.ShellWords(pool, volume.Name, i.Name, dir) + project
 	if volume.Location != i.Location && i.Location != "none" {
-		use = "create the instance again with --volume " + instanceops.ShellWords(volume.Name+":"+dir)
+		use = "create the instance again with --volume " + textfmt.ShellWords(volume.Name+":"+dir)
 	}
 	return fmt.Sprintf("The unused volume %q%s may have earlier data of %q", volume.Name, place, dir),
 		fmt.Sprintf("to use it: %s\n  to start afresh: incus storage volume rename %s NEW-NAME%s%s",
-			use, instanceops.ShellWords(pool, volume.Name), target, project)
+			use, textfmt.ShellWords(pool, volume.Name), target, project)
 }
 
 // warnOfKeptVolumes warns of the kept volumes for the VOLUMEs on a new instance's root disk, and returns those directories.

@@ -21,6 +21,7 @@ import (
 	"incusd/cmd/incus/internal/instanceops"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // An instance is a row of "incus list".
@@ -38,7 +39,7 @@ func instanceColumns(a *cli.App, format table.Format) []listing.Column[instance]
 		case format.Raw:
 			return strconv.FormatInt(bytes, 10)
 		}
-		return cli.FormatSize(uint64(bytes))
+		return textfmt.Size(bytes)
 	}
 	// state wraps a cell that is empty unless the instance is active.
 	state := func(cell func(*api.InstanceState) string) func(instance) string {

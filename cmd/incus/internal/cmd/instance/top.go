@@ -19,6 +19,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // minRefreshSeconds is the minimum interval at which "incus top" polls all members.
@@ -51,7 +52,7 @@ func usageColumns(format table.Format) []listing.Column[instanceUsage] {
 		case format.Raw:
 			return strconv.FormatFloat(bytes, 'f', 0, 64)
 		}
-		return cli.FormatSize(uint64(bytes))
+		return textfmt.Size(bytes)
 	}
 	return []listing.Column[instanceUsage]{
 		{Key: 'e', Title: "PROJECT", Cell: func(l instanceUsage) string { return l.project }},

@@ -16,6 +16,7 @@ import (
 	"incusd/cmd/incus/internal/device"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/resource"
+	"incusd/internal/shared/textfmt"
 )
 
 func networkType(a *cli.App) *resource.Type[api.Network, api.NetworkPut] {
@@ -155,7 +156,7 @@ func printNetworkState(a *cli.App, s *api.NetworkState) {
 		}
 	}
 	fmt.Fprintf(a.Stdout, "\nNetwork usage:\n  Bytes received: %s\n  Bytes sent: %s\n  Packets received: %d\n  Packets sent: %d\n",
-		cli.FormatSize(uint64(max(s.Counters.BytesReceived, 0))), cli.FormatSize(uint64(max(s.Counters.BytesSent, 0))), s.Counters.PacketsReceived, s.Counters.PacketsSent)
+		textfmt.Size(s.Counters.BytesReceived), textfmt.Size(s.Counters.BytesSent), s.Counters.PacketsReceived, s.Counters.PacketsSent)
 	if b := s.Bridge; b != nil {
 		fmt.Fprintf(a.Stdout, "\nBridge:\n  ID: %s\n  STP: %t\n  Forward delay: %d\n  Default VLAN ID: %d\n  VLAN filtering: %t\n  Upper devices: %s\n",
 			b.ID, b.STP, b.ForwardDelay, b.VLANDefault, b.VLANFiltering, strings.Join(b.UpperDevices, ", "))

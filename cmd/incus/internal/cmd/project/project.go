@@ -20,6 +20,7 @@ import (
 	"incusd/cmd/incus/internal/conf"
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/resource"
+	"incusd/internal/shared/textfmt"
 )
 
 func projectType(a *cli.App) *resource.Type[api.Project, api.ProjectPut] {
@@ -255,7 +256,7 @@ type resourceUsage struct {
 func (u resourceUsage) format(n int64) string {
 	kind, _, _ := strings.Cut(u.Resource, ".") // "disk" may be followed by a pool name
 	if n >= 0 && (kind == "disk" || kind == "memory") {
-		return cli.FormatSize(uint64(n))
+		return textfmt.Size(n)
 	}
 	return strconv.FormatInt(n, 10)
 }

@@ -3,7 +3,6 @@ package project
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -11,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/textfmt"
 )
 
 // maxNetworkName is the longest name of a network interface.
@@ -125,7 +125,7 @@ func (t *team) planProject(driver string, poolSize int64) error {
 		}
 	}
 	t.config = api.ConfigMap{
-		"limits.cpu": "8", "limits.memory": "8GiB", "limits.disk": formatMiB(min(100<<30, poolSize/2)), "limits.processes": "16000",
+		"limits.cpu": "8", "limits.memory": "8GiB", "limits.disk": wholeMiB(min(100<<30, poolSize/2)), "limits.processes": "16000",
 		"restricted.snapshots": "allow", "restricted.storage-pools.access": t.pool, "restricted.containers.privilege": "isolated",
 	}
 	maps.Copy(t.config, overrides)
@@ -135,12 +135,12 @@ func (t *team) planProject(driver string, poolSize int64) error {
 		Description: "Default profile of team " + t.name,
 		Config: api.ConfigMap{
 			"limits.cpu":              "1",
-			"limits.memory":           formatMiB(t.share("limits.memory", 1<<30)),
+			"limits.memory":           wholeMiB(t.share("limits.memory", 1<<30)),
 			"limits.processes":        strconv.FormatInt(t.share("limits.processes", 2000), 10),
 			"security.idmap.isolated": "true",
 		},
 		Devices: map[string]api.ConfigMap{
-			"root": {"type": "disk", "path": "/", "pool": t.pool, "size": formatMiB(t.rootSize())},
+			"root": {"type": "disk", "path": "/", "pool": t.pool, "size": wholeMiB(t.rootSize())},
 			"eth0": {"type": "nic", "name": "eth0", "network": t.network},
 		},
 	}
@@ -168,7 +168,7 @@ func (t *team) warnOfOverbooking(ctx context.Context, poolSize int64) error {
 	}
 	if granted > poolSize {
 		t.app.Warnf("the teams may use %s of the pool %s together, which has only %s on one server; enlarge it, or lower limits.disk",
-			formatMiB(granted), t.pool, formatMiB(poolSize))
+			wholeMiB(granted), t.pool, wholeMiB(poolSize))
 	}
 	return nil
 }
@@ -198,13 +198,8 @@ func (t *team) rootSize() int64 {
 	return max(t.share("limits.disk", 1<<30), t.share("limits.disk", 20<<30)/2)
 }
 
-// formatMiB formats a size in whole GiB if that is exact, and otherwise in whole MiB.
-func formatMiB(size int64) string {
-	if size%(1<<30) == 0 {
-		return fmt.Sprintf("%dGiB", size>>30)
-	}
-	return fmt.Sprintf("%dMiB", max(1, size>>20))
-}
+// wholeMiB rounds a size down to whole MiB, but not to zero, and formats it.
+func wholeMiB(size int64) string { return textfmt.ExactSize(uint64(max(1, size>>20)) << 20) }
 
 // formatLimits returns the keys limits.*, each after a comma.
 func formatLimits(config api.ConfigMap) (text string) {

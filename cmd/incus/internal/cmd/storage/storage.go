@@ -17,6 +17,7 @@ import (
 	"incusd/cmd/incus/internal/listing"
 	"incusd/cmd/incus/internal/resource"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 func poolType(a *cli.App) *resource.Type[api.StoragePool, api.StoragePoolPut] {
@@ -151,7 +152,7 @@ func infoCommand(a *cli.App) *cobra.Command {
 // setUsage fills in the usage fields, with sizes as plain numbers if inBytes is set.
 func (f *poolDetails) setUsage(r *api.ResourcesStoragePool, inBytes bool) {
 	count := func(n uint64) string { return strconv.FormatUint(n, 10) }
-	size := cli.FormatSize
+	size := textfmt.Size[uint64]
 	if inBytes {
 		size = count
 	}

@@ -11,6 +11,7 @@ import (
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/table"
+	"incusd/internal/shared/textfmt"
 )
 
 // usageByVolume holds the formatted usage of volumes, by volumeKey. It is fetched only if the column is shown.
@@ -27,7 +28,7 @@ func (s usageByVolume) fetch(ctx context.Context, c *client.Client, pool string,
 			return fmt.Errorf("%s: %w", v.Name, err)
 		}
 		if state.Usage != nil {
-			s[volumeKey(v)] = cli.FormatSize(state.Usage.Used)
+			s[volumeKey(v)] = textfmt.Size(state.Usage.Used)
 		}
 	}
 	return nil
@@ -124,10 +125,10 @@ func printVolume(a *cli.App, v *api.StorageVolume, space api.StorageVolumeStateU
 	}
 	line("Size", v.Config["size"])
 	if space.Used > 0 {
-		line("Usage", cli.FormatSize(space.Used))
+		line("Usage", textfmt.Size(space.Used))
 	}
 	if space.Total > 0 {
-		line("Total", cli.FormatSize(uint64(space.Total)))
+		line("Total", textfmt.Size(space.Total))
 	}
 	line("Created", a.FormatTime(v.CreatedAt))
 	if len(v.UsedBy) > 0 {
