@@ -34,8 +34,8 @@ func (d *Daemon) evacuateForShutdown(ctx context.Context, work *sync.WaitGroup, 
 	if self, ok := view.Member(d.current.ID()); ok && self.Maintenance == state.MaintenanceEvacuated { // perhaps with --action stop
 		return
 	}
-	if reason := evacuation.WhyNoMoves(view.View); reason != "" {
-		d.log.Warn("not evacuating before the shutdown", "reason", reason)
+	if !evacuation.HasOtherHosts(view.View) {
+		d.log.Warn("not evacuating before the shutdown", "reason", "the cluster has no other member")
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, shutdownEvacuationTimeout)

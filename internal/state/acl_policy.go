@@ -69,12 +69,3 @@ func aclDefaultKeys(direction aclrule.Direction) (action, logged string) {
 	prefix := ACLsKey + ".default." + string(direction)
 	return prefix + ".action", prefix + ".logged"
 }
-
-// CheckACLKeys rejects the ACL keys of a network or NIC while a member would ignore them.
-func (v *View) CheckACLKeys(config map[string]string) error {
-	if !v.Has(FeatureACLs) && len(aclSettings(config)) > 0 {
-		return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", ACLsKey).
-			WithHint("upgrade the members that incus cluster doctor reports, then try again")
-	}
-	return nil
-}

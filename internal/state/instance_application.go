@@ -1,9 +1,6 @@
 package state
 
 import (
-	"encoding/json"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -40,29 +37,6 @@ func ProgramChanges(now, then map[string]string) map[string]string {
 		return nil
 	}
 	return programKeys(then)
-}
-
-// CheckProgramKeys rejects a changed setting that a member without FeatureProgramKeys would ignore or misread.
-func (v *View) CheckProgramKeys(before, after map[string]string) error {
-	if v.Has(FeatureProgramKeys) {
-		return nil
-	}
-	for _, key := range slices.Sorted(maps.Keys(after)) {
-		if value := after[key]; value != before[key] && needsProgramKeys(key, value) {
-			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot have this value until all members are upgraded", key)
-		}
-	}
-	return nil
-}
-
-func needsProgramKeys(key, value string) bool {
-	switch key {
-	case api.ApplicationCommandKey, api.ApplicationEmptyVariablesKey:
-		return value != ""
-	case api.HealthcheckCommand:
-		return json.Unmarshal([]byte(value), new([]string)) == nil
-	}
-	return strings.HasPrefix(key, "environment.") && strings.ContainsAny(value, "\r\n")
 }
 
 // LastExit returns nil if no exit is recorded.

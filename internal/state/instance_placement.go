@@ -1,7 +1,5 @@
 package state
 
-import "incusd/api"
-
 // Keys of an instance that decide its member.
 const (
 	// PlacementGroupKey names the instances of a project that are spread over members and failure domains.
@@ -11,15 +9,6 @@ const (
 	// EvacuationOriginKey names the member from which an evacuation has moved the instance.
 	EvacuationOriginKey = "volatile.evacuate.origin"
 )
-
-// CheckPlacementGroup rejects PlacementGroupKey while a member would ignore it.
-func (v *View) CheckPlacementGroup(config map[string]string) error {
-	if config[PlacementGroupKey] != "" && !v.Has(FeaturePlacementKeys) {
-		return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", PlacementGroupKey).
-			WithHint("upgrade the members that incus cluster doctor reports, then try again")
-	}
-	return nil
-}
 
 // renameInInstances replaces the name of a member or a cluster group in the key that refers to it.
 func (tx *transaction) renameInInstances(key, former, name string) {

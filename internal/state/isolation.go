@@ -18,17 +18,6 @@ func (e *Entity) IsIsolated() bool {
 	return on && e.Kind == EntityNetwork
 }
 
-// CheckIsolationKeys rejects the keys of a network or project that separate tenants, while a member would ignore them.
-func (v *View) CheckIsolationKeys(config map[string]string) error {
-	for _, key := range []string{IsolatedKey, FilteringKey, restrictedACLs} {
-		if config[key] != "" && !v.Has(FeatureIsolation) {
-			return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", key).
-				WithHint("upgrade the members that incus cluster doctor reports, then try again")
-		}
-	}
-	return nil
-}
-
 // HostAddresses is the row with the IP addresses of a member's host, which the other members close to isolated networks. It is
 // also the body of "host.addresses", which replaces the row. While no network is isolated, members add only public addresses.
 type HostAddresses struct {

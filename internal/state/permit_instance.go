@@ -23,11 +23,6 @@ var example = map[string]string{limitCPU: "2", limitMemory: "1GiB", limitProcess
 // PermitInstance checks a new (old is nil) or changed instance against its project's current rules. It is a pre-check
 // before slow work or side effects on the host; the command checks again.
 func (v *View) PermitInstance(old, next *Instance) error {
-	for _, name := range changedDevices(old.localOrNil(), next.local()) {
-		if err := v.CheckACLKeys(next.Devices[name]); err != nil {
-			return err
-		}
-	}
 	tx := v.read()
 	if err := tx.permitInstance(old, next); err != nil || old == nil {
 		return rewordError(err)

@@ -153,7 +153,7 @@ func (v *View) CheckRound(r *Replication) error {
 		return api.Errorf(api.Conflict, "The owner of instance %q has shut down", i.Name).WithHint("see incus replica list")
 	}
 	m, moving := moveOf(v.txn, i.ID)
-	besideMove := moving && m.Phase == MoveCopying && v.HasRoundsDuringMoves()
+	besideMove := moving && m.Phase == MoveCopying && v.Has(FeatureRoundsDuringMoves)
 	if err := checkNotMoving(v.txn, i.ID); err != nil && !besideMove {
 		return err
 	}
@@ -186,9 +186,6 @@ func (v *View) HasInterimRounds(r *Replication) bool {
 	holder, ok := v.Member(r.Holder)
 	return ok && !holder.unavailable() && r.Last != nil && v.CheckRound(r.Interim()) == nil
 }
-
-// HasRoundsDuringMoves reports whether rounds may run while their instance is being copied for a move.
-func (v *View) HasRoundsDuringMoves() bool { return v.Has(FeatureRoundsDuringMoves) }
 
 // CheckRoundPools rejects a round while the pool of an attached volume is unavailable on the owner or on the receiver.
 // A failing disk could otherwise replace a good replica with damaged data.

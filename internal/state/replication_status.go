@@ -126,17 +126,6 @@ func (v *View) replicaProblem(r *Replication, now time.Time) string {
 	return "" // a first round takes as long as it takes
 }
 
-// CheckReplicationKeys rejects the keys of replication while a member would ignore them.
-func (v *View) CheckReplicationKeys(config map[string]string) error {
-	for _, key := range []string{ReplicationInterval, ReplicationTarget, ReplicationFailover, ReplicationMaxAge, restrictedInterval} {
-		if config[key] != "" && !v.Has(FeatureReplication) {
-			return api.Errorf(api.UpgradeUnfinished, "The key %s requires that all members run a version that supports it", key).
-				WithHint("upgrade the members that incus cluster doctor reports, then try again")
-		}
-	}
-	return nil
-}
-
 // IsRestricted reports whether a project's restrictions are in force.
 func (v *View) IsRestricted(project string) bool {
 	p, ok := v.Project(project)

@@ -103,15 +103,6 @@ func (tx *transaction) resetVerification(r *Replication) {
 	}
 }
 
-// CheckVerifiable rejects the verification of a replica while a member could not take part in it.
-func (v *View) CheckVerifiable() error {
-	if !v.Has(FeatureVerification) {
-		return api.Errorf(api.UpgradeUnfinished, "Verifying a replica requires that all members run a version that supports it").
-			WithHint("upgrade the members that incus cluster doctor reports, then try again")
-	}
-	return nil
-}
-
 // differenceProblem returns the text of the warning about a replica that has differed; "" if there is none.
 func (v *View) differenceProblem(r *Replication) string {
 	if r.Verification.Difference == "" {

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
@@ -68,7 +67,7 @@ func TestVerificationBelongsToItsHolder(t *testing.T) {
 func TestFormat3StoresNoVerification(t *testing.T) {
 	w, r := pair(t, 3), Replication{}
 	(&transaction{readTx: readTx{version: 3}, now: w.now}).resetVerification(&r)
-	if err := w.s.View().CheckVerifiable(); !errors.Is(err, api.UpgradeUnfinished) || r.Verification != (ReplicaVerification{}) {
-		t.Errorf("format 3: %v, %+v", err, r.Verification)
+	if r.Verification != (ReplicaVerification{}) {
+		t.Errorf("format 3: %+v", r.Verification)
 	}
 }

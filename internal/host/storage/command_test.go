@@ -460,14 +460,6 @@ func TestCommandsOfLVMForTheKeysOfVolumes(t *testing.T) {
 	r.requireCalls(t, "lvcreate --yes --wipesignatures y --addtag incus-m1-id1 --thinpool vg0/thin --extents 100%FREE --poolmetadatasize 1000448B --stripes 2")
 }
 
-func TestBooleansAreNormalizedForOlderMembers(t *testing.T) {
-	t.Parallel()
-	given := map[string]string{"lvm.use_thinpool": "No", "user.on": "yes", "size": "1GB", "volume.security.shifted": "1", "volume.initial.uid": "1"}
-	if got := fmt.Sprint(NormalizeBooleans("lvm", given)); got != "map[lvm.use_thinpool:false size:1GB user.on:yes volume.initial.uid:1 volume.security.shifted:true]" {
-		t.Error(got)
-	}
-}
-
 func TestOptionsOfOtherDriversAndContentsAreRefused(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ driver, content, option, want string }{

@@ -92,23 +92,6 @@ func ValidateVolume(driver, contentType string, before, config map[string]string
 	return next, nil
 }
 
-// NormalizeBooleans spells the booleans of a pool's configuration as "true" and "false". Members that know only
-// version 1 of the replicated commands accept no other spelling.
-func NormalizeBooleans(driver string, config map[string]string) map[string]string {
-	out := collect.Merge(config, nil)
-	for name, value := range out {
-		if _, ok := api.ParseBool(value); !ok {
-			continue
-		}
-		if k, ok := findPoolKey(driver, name); ok {
-			if canonical, err := k.Parse(value); err == nil && (canonical == "true" || canonical == "false") {
-				out[name] = canonical
-			}
-		}
-	}
-	return out
-}
-
 // checkImmutable refuses changes of immutable keys.
 func checkImmutable(contentType string, before, next map[string]string, find func(string) (keys.Key, bool)) error {
 	for _, name := range slices.Sorted(maps.Keys(collect.Merge(before, next))) {

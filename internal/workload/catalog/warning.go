@@ -49,8 +49,7 @@ func (s *Service) reportUnknown(ctx context.Context) (clean bool) {
 		}
 	}
 	s.logged = messages
-	// A leader without command version 3 would resolve the warnings, whose type it does not know.
-	if view.Has(state.FeatureDataRecovery) && s.syncWarnings(ctx, view, messages, unreadable) != nil {
+	if s.syncWarnings(ctx, view, messages, unreadable) != nil {
 		return false
 	}
 	return len(messages)+len(unreadable) == 0

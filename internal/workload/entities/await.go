@@ -29,9 +29,6 @@ func (s *Service) awaitReports(ctx context.Context, row state.EntityResult) erro
 // awaitChange waits until all members that were online have applied a change, or until it was rolled back because one
 // of them failed. row is the result of the command that made the change.
 func (s *Service) awaitChange(ctx context.Context, row state.EntityResult) error {
-	if !s.env.Store.Local().Has(state.FeatureEntityRollback) {
-		return s.awaitReports(ctx, row) // members that know no trials only report
-	}
 	_, now, err := s.await(ctx, row, func(view *raftstore.View, now *state.Entity) []string {
 		if _, refused := now.RolledBack(row.Revision); refused {
 			waiting, _ := progress(view, now) // until all have gone back

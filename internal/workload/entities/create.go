@@ -92,7 +92,7 @@ func needsParent(row state.Entity) bool {
 // takesOneStep reports whether several members can create an entity without a first step for each of them.
 func takesOneStep(view *raftstore.View, row state.Entity) bool {
 	_, exists := stored(view, row)
-	return !exists && !needsParent(row) && view.Has(state.FeatureCreateOnAllMembers)
+	return !exists && !needsParent(row)
 }
 
 // firstStepHint says how to give the members their parts of an entity. keys are the member-specific keys of the request. The

@@ -14,9 +14,6 @@ import (
 // checkProfileNICs rejects static addresses that a change adds to a profile if their bridge cannot assign them.
 func checkProfileNICs(view *raftstore.View, project string, before, after map[string]api.ConfigMap) error {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
-		if err := view.CheckACLKeys(after[name]); err != nil && !maps.Equal(before[name], after[name]) {
-			return err
-		}
 		var bridge *network.Network
 		if row := view.BridgeOf(project, after[name]); row != nil {
 			if !row.Created {

@@ -27,7 +27,7 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 		return err
 	}
 	support.Warn(ctx, network.Warnings(post.Type, nil, post.Config))
-	config, err := networkConfig(view, post.Type, post.Name, post.Config, nil)
+	config, err := network.Validate(post.Type, post.Name, post.Config, nil)
 	if err != nil {
 		return err
 	}
@@ -49,23 +49,6 @@ func (s *Service) CreateNetwork(ctx context.Context, project string, post api.Ne
 	return create()
 }
 
-// networkConfig checks the configuration of a network and returns it as it was given. stored is the present
-// configuration. Members with command version 1 compare values literally, so values are canonicalized until all members
-// support version 2.
-func networkConfig(view *raftstore.View, kind, name string, config, stored map[string]string) (map[string]string, error) {
-	checked, err := network.Validate(kind, name, config, stored)
-	if err == nil {
-		err = checkKeyVersions(view, checked)
-	}
-	if err == nil && !view.Has(state.FeatureNarrowMTU) && network.TooNarrowForIPv6(checked) && checked["bridge.mtu"] != stored["bridge.mtu"] {
-		err = api.Errorf(api.UpgradeUnfinished, "A bridge.mtu below %d cannot be set until all members are upgraded", network.MinIPv6MTU)
-	}
-	if err != nil || view.Has(state.FeatureBooleanSpelling) {
-		return checked, err
-	}
-	return network.Normalize(kind, checked), nil
-}
-
 // AffectsHost reports whether a network key affects the host beyond the network: member-specific keys, such as external
 // interfaces, keys with raw options for another program, and the keys of overlays, which open a port.
 func AffectsHost(key string) bool {
@@ -81,7 +64,7 @@ func isNew(view *raftstore.View, project, name string) bool {
 // sharesParent reports whether the parent of a physical network is a bridge of this host, which several networks can
 // use. Each member has a parent of its own; this member's parent stands for all.
 func (s *Service) sharesParent(view *raftstore.View, row *state.Entity) bool {
-	if row.Kind != state.EntityNetwork || !network.TraitsOf(row.Type).ExclusiveParent || !view.Has(state.FeatureNetworkChecks) {
+	if row.Kind != state.EntityNetwork || !network.TraitsOf(row.Type).ExclusiveParent {
 		return false
 	}
 	parent := row.Config["parent"]
@@ -108,7 +91,7 @@ func (s *Service) UpdateNetwork(ctx context.Context, project, name, target strin
 			return err
 		}
 		support.Warn(ctx, network.Warnings(row.Type, now.Config, put.Config))
-		config, err := networkConfig(view, row.Type, row.Name, put.Config, now.Config)
+		config, err := network.Validate(row.Type, row.Name, put.Config, now.Config)
 		if err != nil {
 			return err
 		}

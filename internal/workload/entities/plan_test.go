@@ -215,12 +215,3 @@ func TestValuesOfAJoiningServerThatHaveNoEffectAreRefused(t *testing.T) {
 		t.Errorf("two values: %+v", found)
 	}
 }
-
-func TestFeaturesAreWrittenPlainlyForOlderMembers(t *testing.T) {
-	t.Parallel()
-	config := map[string]string{"features.images": "0", "features.profiles": "Yes", "restricted": "on", "user.on": "yes", "limits.cpu": "1"}
-	plainFeatures(config)
-	if got := fmt.Sprint(config); got != "map[features.images:false features.profiles:true limits.cpu:1 restricted:true user.on:yes]" {
-		t.Error(got)
-	}
-}

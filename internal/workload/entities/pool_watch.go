@@ -78,13 +78,13 @@ func failureReport(view *raftstore.View, member, id string, failure error) (repo
 	}
 	part, ok := row.Members[member]
 	report = state.EntityReport{ID: id, MemberID: member, Revision: part.Revision}
-	markFailed(&report, view, failure)
+	markFailed(&report, failure)
 	return report, ok && (part.Status != report.Status || part.Failed != report.Failed)
 }
 
 // markFailed turns a report into that of a failed pool.
-func markFailed(report *state.EntityReport, view *raftstore.View, failure error) {
-	report.Status, report.Reason, report.Failed = state.EntityUnavailable, reasonOf(failure), view.Has(state.FeaturePoolFailures)
+func markFailed(report *state.EntityReport, failure error) {
+	report.Status, report.Reason, report.Failed = state.EntityUnavailable, reasonOf(failure), true
 }
 
 // staysFailed reports whether the row of a pool must not change after an attempt to mount it, which ended with mountErr. A failed

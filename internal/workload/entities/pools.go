@@ -36,15 +36,11 @@ func (s *Service) CreatePool(ctx context.Context, post api.StoragePoolsPost, tar
 	}, target, by)
 }
 
-// poolConfig checks the configuration of a pool and returns it as it was given. For members with command version 1 it
-// returns canonical values.
+// poolConfig checks the configuration of a pool and returns it as it was given.
 func poolConfig(view *raftstore.View, driver string, before, config map[string]string) (map[string]string, error) {
 	checked, err := storage.ValidatePool(driver, before, config)
 	if err == nil {
-		err = cmp.Or(schema.CheckSnapshots("volume.", before, config), checkKeyVersions(view, checked), view.CheckBackupKeys(before, config, false))
-	}
-	if err == nil && !view.Has(state.FeatureBooleanSpelling) {
-		return storage.NormalizeBooleans(driver, checked), nil
+		err = cmp.Or(schema.CheckSnapshots("volume.", before, config), view.CheckBackupKeys(before, config, false))
 	}
 	return checked, err
 }

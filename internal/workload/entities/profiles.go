@@ -1,7 +1,6 @@
 package entities
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -134,19 +133,13 @@ func checkProfile(ctx context.Context, view *raftstore.View, project string, bef
 	if err := schema.CheckProfile(before.Config, after.Config); err != nil {
 		return err
 	}
-	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckHealthKeys(before.Config, after.Config)); err != nil {
-		return err
-	}
 	if err := schema.CheckMemoryLimit(before.Config, after.Config); err != nil {
 		return err
 	}
 	if err := schema.CheckOneLineVariables(before.Config, after.Config); err != nil {
 		return err
 	}
-	if err := view.CheckProgramKeys(before.Config, after.Config); err != nil {
-		return err
-	}
-	if err := cmp.Or(view.CheckReplicationKeys(after.Config), view.CheckBackupKeys(before.Config, after.Config, false)); err != nil {
+	if err := view.CheckBackupKeys(before.Config, after.Config, false); err != nil {
 		return err
 	}
 	if err := view.CheckDiskOptions(after.Devices); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"incusd/api"
@@ -24,16 +23,13 @@ func (s *Service) CreateProject(ctx context.Context, post api.ProjectsPost, by *
 	if err := checkProjectName(post.Name); err != nil {
 		return err
 	}
-	view, err := s.env.Store.Read(ctx)
-	if err != nil {
-		return err
-	}
 	support.Warn(ctx, schema.ProjectWarnings(nil, post.Config))
 	config := collect.Merge(post.Config, nil)
 	for _, feature := range defaultFeatures {
 		config[feature] = cmp.Or(config[feature], "true")
 	}
-	if config, err = projectConfig(view, nil, config); err != nil {
+	config, err := projectConfig(nil, config)
+	if err != nil {
 		return err
 	}
 	return s.env.Propose(ctx, state.KindProjectCreate, state.ProjectCreate{
@@ -53,7 +49,7 @@ func (s *Service) UpdateProject(ctx context.Context, name string, change func(ap
 			return err
 		}
 		support.Warn(ctx, append(schema.ProjectWarnings(row.Config, put.Config), diskLimitWarnings(view, name, put.Config)...))
-		config, err := projectConfig(view, row.Config, schema.KeepPasswords(row.Config, put.Config))
+		config, err := projectConfig(row.Config, schema.KeepPasswords(row.Config, put.Config))
 		if err != nil {
 			return err
 		}
@@ -100,41 +96,17 @@ func checkProjectName(name string) error {
 }
 
 // projectConfig checks a change of a project's configuration, and returns the configuration in the form that is stored.
-func projectConfig(view *raftstore.View, before, after map[string]string) (map[string]string, error) {
+func projectConfig(before, after map[string]string) (map[string]string, error) {
 	if err := schema.CheckProject(before, after); err != nil {
 		return nil, err
 	}
-	if err := view.CheckReplicationKeys(after); err != nil {
-		return nil, err
-	}
-	if err := view.CheckIsolationKeys(after); err != nil {
-		return nil, err
-	}
 	out := set(after)
-	for key := range out {
-		if strings.HasPrefix(key, schema.RegistryPrefix) && !view.Has(state.FeatureApplications) { // an older member would show the password
-			return nil, api.Errorf(api.UpgradeUnfinished, "The keys %s* cannot be set until all members are upgraded", schema.RegistryPrefix)
-		}
-	}
 	own, _ := api.ParseBool(out[state.ProjectFeatureNetworks])
 	if had, _ := api.ParseBool(before[state.ProjectFeatureNetworks]); own && !had {
 		return nil, api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: per-project networks require OVN, which is not supported", state.ProjectFeatureNetworks).
 			WithHint("remove the key; the project then uses the networks of project %q, which %s can restrict", api.DefaultProject, "restricted.networks.access")
 	}
-	if !view.Has(state.FeatureBooleanSpelling) {
-		plainFeatures(out)
-	}
 	return out, nil
-}
-
-// plainFeatures writes the booleans of a project as "true" and "false". Members that know only version 1 of the
-// commands take a feature to be on only if its value is "true".
-func plainFeatures(config map[string]string) {
-	for key, value := range config {
-		if on, ok := api.ParseBool(value); ok && (key == "restricted" || strings.HasPrefix(key, "features.")) {
-			config[key] = strconv.FormatBool(on)
-		}
-	}
 }
 
 // ProjectState returns how much a project uses, and its limits.

@@ -123,9 +123,7 @@ func updateOf(view *raftstore.View, row *state.Entity, target, description strin
 				return body, api.Errorf(api.BadRequest, "Config key %q may not be used as cluster member specific key", key)
 			}
 		}
-		if view.Has(state.FeatureHiddenKeys) {
-			body.Hidden = hiddenKeys(row, member.ID, description, global)
-		}
+		body.Hidden = hiddenKeys(row, member.ID, description, global)
 		body.Description = row.Description
 		body.Members = map[string]map[string]string{member.ID: own}
 	case !view.Cluster().Enabled:

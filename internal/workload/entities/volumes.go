@@ -77,7 +77,7 @@ func (s *Service) newVolume(view *raftstore.View, at VolumeAt, post api.StorageV
 	if err != nil {
 		return body, nil, err
 	}
-	if err := cmp.Or(schema.CheckSnapshots("", nil, post.Config), checkKeyVersions(view, config)); err != nil {
+	if err := schema.CheckSnapshots("", nil, post.Config); err != nil {
 		return body, nil, err
 	}
 	if err := view.CheckBackupKeys(nil, config, true); err != nil {
@@ -120,7 +120,7 @@ func (s *Service) UpdateVolume(ctx context.Context, at VolumeAt, change func(api
 		if err != nil {
 			return err
 		}
-		if err := cmp.Or(schema.CheckSnapshots("", row.Config, put.Config), checkKeyVersions(view, config)); err != nil {
+		if err := schema.CheckSnapshots("", row.Config, put.Config); err != nil {
 			return err
 		}
 		if err := view.CheckBackupKeys(row.Config, config, false); err != nil {

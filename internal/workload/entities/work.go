@@ -78,7 +78,7 @@ func (a *Applier) execute(ctx context.Context, s step) outcome {
 	case doRemove:
 		return a.delete(ctx, work, s)
 	case doCreate:
-		s.goal.MustExist = s.row.Kind == state.EntityVolume && s.part.Mark != "" && a.env.Store.Local().Has(state.FeatureMissingData)
+		s.goal.MustExist = s.row.Kind == state.EntityVolume && s.part.Mark != ""
 		made, err := a.machine.create(work, s.goal)
 		if errors.Is(err, api.NoData) {
 			return a.reportMissing(work, s)
@@ -180,7 +180,7 @@ func (a *Applier) delete(ctx, work context.Context, s step) outcome {
 		return outcome{again: true}
 	}
 	a.env.Log.Warn("cannot remove entity", "kind", s.row.Kind, "name", s.row.Name, "err", err)
-	kept := errors.As(err, new(untouched)) && a.env.Store.Local().Has(state.FeatureEntityRollback)
+	kept := errors.As(err, new(untouched))
 	return outcome{report: &state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(err), Kept: kept}}
 }
 
@@ -220,7 +220,7 @@ func (a *Applier) failed(s step, why error) outcome {
 			return outcome{again: true} // the row says so already
 		}
 	}
-	if _, recorded := a.machine.record(s.row.ID); !recorded && a.env.Store.Local().Has(state.FeatureEntityRollback) {
+	if _, recorded := a.machine.record(s.row.ID); !recorded {
 		report.NotCreated = true
 	}
 	a.env.Log.Warn("cannot create entity", "kind", s.row.Kind, "name", s.row.Name, "err", why)
@@ -279,7 +279,7 @@ func (a *Applier) report(ctx context.Context, s step, body state.EntityReport) e
 	defer cancel()
 	body.ID, body.MemberID, body.Revision = s.row.ID, s.goal.Member, s.row.Revision
 	if failure := a.machine.health.failure(body.ID); failure != nil && !s.row.Deleting && body.Status != state.EntityErrored {
-		markFailed(&body, a.env.Store.Local(), failure)
+		markFailed(&body, failure)
 	}
 	err := a.env.Propose(ctx, state.KindEntityReport, body, nil)
 	if err != nil {

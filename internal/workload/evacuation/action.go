@@ -79,26 +79,20 @@ func AsksToStop(view *state.View, i *state.Instance) bool {
 
 // MovesOut reports whether an evacuation has instances to move, so that the member itself must perform it.
 func MovesOut(view *state.View, member, mode string) bool {
-	return WhyNoMoves(view) == "" && slices.ContainsFunc(instancesOn(view, member), func(i *state.Instance) bool {
+	return HasOtherHosts(view) && slices.ContainsFunc(instancesOn(view, member), func(i *state.Instance) bool {
 		return actionOf(view, i, mode).kind == api.EvacuationMigrate
 	})
 }
 
 // MovesBack is MovesOut for a restoration.
 func MovesBack(view *state.View, member, mode string) bool {
-	return mode != "skip" && WhyNoMoves(view) == "" && len(evacuatedFrom(view, member)) > 0
+	return mode != "skip" && HasOtherHosts(view) && len(evacuatedFrom(view, member)) > 0
 }
 
-// WhyNoMoves returns why no instance can move in a cluster; "" if they can.
-func WhyNoMoves(view *state.View) string {
-	switch {
-	case len(view.Hosts()) < 2:
-		return "the cluster has no other member"
-	case !view.Has(state.FeatureMoves):
-		return "instances can move only when all members run a version that supports it; finish the upgrade"
-	}
-	return ""
-}
+const noOtherMember = "the cluster has no other member"
+
+// HasOtherHosts reports whether a member can have another one to move its instances to.
+func HasOtherHosts(view *state.View) bool { return len(view.Hosts()) > 1 }
 
 // instancesOn returns a member's instances in the order of their evacuation.
 func instancesOn(view *state.View, member string) []*state.Instance {

@@ -69,9 +69,9 @@ func (s *Service) Empty(ctx context.Context, req Request) (notes []string, err e
 // checkEmpty returns an error that lists everything that cannot leave a member, each with its remedy.
 func (s *Service) checkEmpty(ctx context.Context, view *state.View, member string) error {
 	name, hasData := view.MemberName(member), HasData(view, member)
-	switch reason := WhyNoMoves(view); {
-	case hasData && reason != "":
-		return api.Errorf(api.UpgradeUnfinished, "Member %q cannot be emptied: %s", name, reason)
+	switch {
+	case hasData && !HasOtherHosts(view):
+		return api.Errorf(api.Conflict, "Member %q cannot be emptied: %s", name, noOtherMember)
 	case hasData && member != s.cfg.Store.ID():
 		return api.Errorf(api.Conflict, "Member %q has just received an instance or a volume", name).WithHint("repeat the command")
 	}

@@ -1,7 +1,6 @@
 package evacuation
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -124,7 +123,10 @@ func stopAll(view *state.View, member, mode string) (steps []step) {
 		a := actionOf(view, i, mode)
 		st := step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
 		if a.kind == api.EvacuationMigrate {
-			st = step{instance: i, action: api.EvacuationStop, reason: cmp.Or(WhyNoMoves(view), "its member is offline")}
+			st = step{instance: i, action: api.EvacuationStop, reason: "its member is offline"}
+			if !HasOtherHosts(view) {
+				st.reason = noOtherMember
+			}
 		}
 		steps = append(steps, st)
 	}

@@ -36,7 +36,6 @@ func TestEvacuationMovesOnlyWhatCanRunElsewhere(t *testing.T) {
 		{"stopped", true, func(s scenario) { s.web.Running = false }},
 		{"being deleted", false, func(s scenario) { s.web.Phase = state.InstanceDeleting }},
 		{"only witnesses are left", false, func(s scenario) { s.members[1].Witness, s.members[2].Witness = true, true }},
-		{"a member is too old for moves", false, func(s scenario) { s.members[2].CommandVersion = 1 }},
 		{"its profile says stop", false, func(s scenario) {
 			s.Add("profile", state.Profile{Project: "default", Name: "pinned", Config: map[string]string{"cluster.evacuate": "stop"}})
 			s.web.Profiles = []string{"pinned"}

@@ -21,9 +21,6 @@ type Creation struct {
 // Reserve prepares to store the archive. It fails with api.Conflict if the name is taken.
 func (e *Export) Reserve() (*Creation, error) {
 	cfg, req := &e.service.cfg, e.request
-	if e.upgraded != nil {
-		return nil, e.upgraded
-	}
 	req.ExpiresAt = req.ExpiresAt.UTC()
 	if req.ExpiresAt.Unix() <= 0 {
 		req.ExpiresAt = time.Time{}

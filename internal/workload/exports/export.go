@@ -37,7 +37,6 @@ type Export struct {
 	parent    state.Subject
 	request   Request
 	algorithm compression.Algorithm
-	upgraded  error
 }
 
 // PrepareExport validates a request for an instance or volume of this member. project is that of the request, which may
@@ -60,7 +59,7 @@ func (s *Service) PrepareExport(view *raftstore.View, project string, parent sta
 	if err == nil && view.IsRestricted(project) {
 		algorithm, err = algorithm.Within(ExportMemory)
 	}
-	return &Export{s, view.View, project, parent, req, algorithm, requireUpgraded(view)}, err
+	return &Export{s, view.View, project, parent, req, algorithm}, err
 }
 
 // Stream writes the archive to the writer that connect returns, whose writes must fail if its context ends before disconnect is

@@ -109,7 +109,7 @@ func (im *Import) PrepareInstance(ctx context.Context, view *raftstore.View, pro
 	a.Instance.Name = name
 	config, dropped := withoutInvalid(a.Instance.Config, checkInstanceKey)
 	a.Instance.Config = config
-	if i, ok := view.InstanceNamed(project, name); ok && view.Has(state.FeatureMissingData) && view.LacksData(i.ID) {
+	if i, ok := view.InstanceNamed(project, name); ok && view.LacksData(i.ID) {
 		return im.prepareInstanceRefill(ctx, view, i, a, by)
 	}
 	plan, err := cfg.Instances.DraftImport(ctx, view, project, a, by)
@@ -184,7 +184,7 @@ func (im *Import) draftVolumeSnapshots(driver, contentType string) ([]state.Snap
 // adjustSnapshots corrects the times and names of drafted snapshots, records their origin, and returns warnings.
 func (im *Import) adjustSnapshots(view *raftstore.View, snaps []state.Snapshot) []string {
 	warnings := fixTimes(snaps, im.service.cfg.Now())
-	markImported(view.View, snaps, im.reader.Index.Origin)
+	markImported(snaps, im.reader.Index.Origin)
 	return append(warnings, fixNames(snaps)...)
 }
 

@@ -24,10 +24,7 @@ func originOf(view *state.View, parent string, snaps []*state.Snapshot) format.O
 }
 
 // markImported records where imported snapshots come from, so that a refresh can tell them from the copy's own.
-func markImported(view *state.View, snaps []state.Snapshot, origin format.Origin) {
-	if !view.Has(state.FeatureImportIdentity) {
-		return
-	}
+func markImported(snaps []state.Snapshot, origin format.Origin) {
 	const uuidLength = 36
 	for n := range snaps {
 		ids := slices.Concat([]string{origin.ID}, origin.Snapshots[snaps[n].Name])

@@ -51,9 +51,6 @@ func (im *Import) prepareInstanceRefill(ctx context.Context, view *raftstore.Vie
 // volumeRecord returns the record without data that the archive of a custom volume fills; nil if there is none. Several members may
 // have had a volume of that name, so the archive's origin decides, unless the user has chosen another name.
 func (im *Import) volumeRecord(view *raftstore.View, project string, at entities.VolumeAt) *state.Entity {
-	if !view.Has(state.FeatureMissingData) {
-		return nil
-	}
 	candidates := view.Volumes(at.Pool, project, at.Name)
 	if origin, ok := view.Entity(im.reader.Index.Origin.ID); ok && origin.Project == project && origin.Pool == at.Pool && !origin.Deleting {
 		if slices.Contains(candidates, origin) || at.Name == im.Name() && (len(candidates) > 0 || view.LacksData(origin.ID)) {

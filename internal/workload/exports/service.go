@@ -21,8 +21,6 @@ import (
 	"incusd/api"
 	"incusd/internal/base/allowance"
 	"incusd/internal/host/storage"
-	"incusd/internal/raftstore"
-	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/instances"
 	"incusd/internal/workload/snapshots"
@@ -84,14 +82,6 @@ func New(cfg Config) *Service {
 func (s *Service) checkStorage() error {
 	if s.cfg.Storage == nil {
 		return api.Errorf(api.NotImplemented, "The storage drivers of this server cannot export or import volumes")
-	}
-	return nil
-}
-
-// requireUpgraded refuses what an older member would not know of.
-func requireUpgraded(view *raftstore.View) error {
-	if !view.Has(state.FeatureBackups) {
-		return api.Errorf(api.UpgradeUnfinished, "Backups can be stored only when all members run a version that supports them")
 	}
 	return nil
 }

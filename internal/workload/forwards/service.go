@@ -157,8 +157,7 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 	if f, err = resolveNames(view, ref, key, put); err != nil {
 		return f, err
 	}
-	// An older member cannot be inspected. The leader rejects the command then, and names that member.
-	if err = view.CheckNewForward(f); err == nil && view.Has(state.FeatureForwards) {
+	if err = view.CheckNewForward(f); err == nil {
 		f.MemberID, err = s.locate(ctx, view, key, listen)
 	}
 	return f, err

@@ -22,9 +22,6 @@ func (m *Monitor) Run(ctx context.Context) {
 	loop.Run(ctx, m.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		pass.Pause(time.Second)
 		view := m.cfg.Store.Local().View
-		if !view.Has(state.FeatureHealthChecks) { // an older leader would resolve the warnings
-			return nil
-		}
 		ctx, cancel := context.WithTimeout(ctx, warningInterval)
 		defer cancel()
 		unhealthy, restarted := m.observe(view, time.Since(begun) < stableTime)

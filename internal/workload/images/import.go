@@ -76,9 +76,6 @@ func (e archiveError) Unwrap() error { return e.error }
 // convert turns the received archive into a split image.
 func (im *Import) convert(ctx context.Context, progress func(string)) (*Upload, error) {
 	s := im.service
-	if err := checkApplications(s.cfg.Store.Local()); err != nil {
-		return nil, err
-	}
 	file, size, err := im.openTar(ctx, progress)
 	if err != nil {
 		return nil, err

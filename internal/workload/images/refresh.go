@@ -50,7 +50,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if err != nil {
 		return false, err
 	}
-	found.reconvert = fresh && isOutdated(view, old) // an upgrade alone must not pull all images again
+	found.reconvert = fresh && isOutdated(old) // an upgrade alone must not pull all images again
 	if found.is(old) {
 		return false, nil
 	}

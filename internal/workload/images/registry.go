@@ -42,17 +42,8 @@ type manifest struct {
 	registrySource
 	client *oci.Client
 	digest string
-	// legacy is oci.Image.Legacy.
+	// legacy is oci.Image.Legacy. Only pullAgain sets it.
 	legacy bool
-}
-
-// checkApplications refuses OCI images while a member would run them as system containers.
-func checkApplications(view *raftstore.View) error {
-	if view.Has(state.FeatureApplications) {
-		return nil
-	}
-	return api.Errorf(api.UpgradeUnfinished, "OCI images require that all members run a version that supports them").
-		WithHint("upgrade the members that incus cluster doctor reports, then try again")
 }
 
 // prepare completes the source of an image in a registry, and only sets the payer of other sources. It removes the credentials
@@ -75,7 +66,7 @@ func prepare(view *raftstore.View, project string, from Source, architectures []
 	}
 	from.Server, from.Alias, from.Secret = ref.Server, ref.Name, ""
 	from.registry = registrySource{ref: ref, login: login, certificate: stored.Certificate, architectures: architectures}
-	return from, checkApplications(view)
+	return from, nil
 }
 
 // registryOf returns a project's settings for an image. Of several matching registries, that with the longest URL counts.
@@ -137,10 +128,9 @@ func (m *manifest) isSourceOf(i *state.Image) bool {
 func (s *Service) pull(
 	ctx context.Context, view *raftstore.View, m *manifest, certificate string, limit int64, progress func(string),
 ) (*Upload, error) {
-	m.legacy = !view.Has(state.FeatureProgramKeys) // a member of 0.4.0 must get the same fingerprint in pullAgain
 	all := view.Images()
 	isReusable := func(i *state.Image) bool {
-		return m.isSourceOf(i) && i.Source.Certificate == certificate && !isOutdated(view, i)
+		return m.isSourceOf(i) && i.Source.Certificate == certificate && !isOutdated(i)
 	}
 	if n := slices.IndexFunc(all, isReusable); n >= 0 {
 		if all[n].Size > limit {
@@ -169,17 +159,16 @@ func (s *Service) reuse(ctx context.Context, fingerprint string, m *manifest, pr
 	if meta.Properties[oci.DigestProperty] != m.digest {
 		return nil, fmt.Errorf("its property %s was edited", oci.DigestProperty)
 	}
-	if !m.legacy && meta.Properties[oci.FormatProperty] != oci.Format {
-		return nil, errors.New("it was converted for release 0.4.0")
+	if meta.Properties[oci.FormatProperty] != oci.Format {
+		return nil, errors.New("it was converted by release 0.4.0")
 	}
 	return s.copyOf(f, fingerprint)
 }
 
-// isOutdated reports whether an image from a registry was converted for release 0.4.0, although no member needs that any longer.
-// Such an image does not record where its ENTRYPOINT ends.
-func isOutdated(view *raftstore.View, i *state.Image) bool {
-	return i.Source != nil && i.Source.Protocol == protocolOCI && view.Has(state.FeatureProgramKeys) &&
-		i.Properties[oci.FormatProperty] != oci.Format
+// isOutdated reports whether an image from a registry has the conversion of release 0.4.0, which does not record where
+// the ENTRYPOINT ends.
+func isOutdated(i *state.Image) bool {
+	return i.Source != nil && i.Source.Protocol == protocolOCI && i.Properties[oci.FormatProperty] != oci.Format
 }
 
 // pullAgain converts the manifest of an image again, after its files were lost.

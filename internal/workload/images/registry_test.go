@@ -675,39 +675,59 @@ func TestPullUsesTheProxy(t *testing.T) {
 	}
 }
 
-func TestImageOfAMixedClusterIsNotReusedAfterTheUpgrade(t *testing.T) {
-	upgraded, r := withRegistry(t)
-	c := &cluster{t: t, tables: state.New()}
-	c.must(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
-		ID: "id1", Certificate: "cert", Fingerprint: "fp1", Architecture: "x86_64", CommandVersion: 4}})
-	r.Push(t, "app:1", version(t, "1"))
-	for m, want := range map[*member]bool{puller(c): false, upgraded: true} {
-		row := m.mustResolve("default", inRegistry(r, "app:1"))
+// cacheEarlierConversion caches an image as release 0.4.0 did, and returns its row.
+func (m *member) cacheEarlierConversion(r *registry.Registry, name string) *state.Image {
+	m.t.Helper()
+	check := func(err error) {
+		m.t.Helper()
+		if err != nil {
+			m.t.Fatal(err)
+		}
+	}
+	ctx, view := m.t.Context(), m.cfg.Store.Local()
+	source := state.ImageSource{Protocol: protocolOCI, Server: r.URL, Certificate: r.Certificate, Alias: name}
+	from, err := prepare(view, "default", Source{ImageSource: source}, m.cfg.Architectures)
+	check(err)
+	client, err := m.httpClient(view, "default", from)
+	check(err)
+	offered, err := m.registered(ctx, client, from.registry)
+	check(err)
+	offered.manifest.legacy = true
+	u, err := m.convert(ctx, offered.manifest, oci.MaxSize, func(string) {})
+	check(err)
+	check(m.Add(ctx, u, Wanted{Project: "default", Cached: true, AutoUpdate: true, source: &from.ImageSource}, nil))
+	row, _ := m.cfg.Store.Local().Image("default", u.Fingerprint)
+	return row
+}
+
+func TestImageOfAnEarlierReleaseIsNotReused(t *testing.T) {
+	m, r := withRegistry(t)
+	r.Push(t, "old:1", version(t, "old"))
+	r.Push(t, "new:1", version(t, "new"))
+	for want, row := range map[bool]*state.Image{
+		false: m.cacheEarlierConversion(r, "old:1"), true: m.mustResolve("default", inRegistry(r, "new:1")),
+	} {
 		config, err := application.Parse([]byte(m.mustUnpack(row)[application.File]))
 		if err != nil || (config.CommandIndex != nil) != want || (config.Environment()["TERM"] == "") != want {
-			t.Errorf("upgraded=%t: the image has %+v: %v", want, config, err)
+			t.Errorf("%s has %+v: %v", row.Source.Alias, config, err)
 		}
 		u, err := m.reuse(t.Context(), row.Fingerprint, &manifest{digest: row.Properties[oci.DigestProperty]}, func(string) {})
 		if err == nil {
 			u.Discard()
 		}
 		if (err == nil) != want {
-			t.Errorf("upgraded=%t: reuse: %v", want, err)
+			t.Errorf("reuse %s: %v", row.Source.Alias, err)
 		}
 	}
 }
 
 func TestCachedImageOfAnEarlierReleaseIsConvertedAgain(t *testing.T) {
-	_, r := withRegistry(t)
-	c := &cluster{t: t, tables: state.New()}
-	c.must(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
-		ID: "id1", Certificate: "cert", Fingerprint: "fp1", Architecture: "x86_64", CommandVersion: 4}})
-	m, old := puller(c), map[string]string{}
+	m, r := withRegistry(t)
+	old := map[string]string{}
 	for _, name := range []string{"launched:1", "refreshed:1", "broken:1"} {
 		r.Push(t, name, version(t, name))
-		old[name] = m.mustResolve("default", inRegistry(r, name)).Fingerprint
+		old[name] = m.cacheEarlierConversion(r, name).Fingerprint
 	}
-	c.must(state.KindClusterUpgrade, state.ClusterUpgrade{Version: state.CommandVersion, Members: []string{"id1"}})
 
 	for range 2 {
 		row := m.mustResolve("default", inRegistry(r, "launched:1"))
@@ -748,20 +768,6 @@ func TestStrayOwnersOutsideTheIDMapBecomeNobody(t *testing.T) {
 	}
 	if _, err := unix.Getxattr(into+"/rootfs/stray", "security.capability", nil); err != nil {
 		t.Errorf("the capability is lost: %v", err)
-	}
-}
-
-func TestOCIImagesWaitForTheUpgrade(t *testing.T) {
-	c := &cluster{t: t, tables: state.New()}
-	c.must(state.KindClusterInit, state.ClusterInit{ClusterID: "c1", Member: state.Member{
-		ID: "id1", Certificate: "cert", Fingerprint: "fp1", Architecture: "x86_64", CommandVersion: 3}})
-	m, r := puller(c), registry.Start(t)
-	if _, err := m.resolve("default", inRegistry(r, "app:1")); !errors.Is(err, api.UpgradeUnfinished) || r.Requests() != "" {
-		t.Errorf("a pull: %v", err)
-	}
-	metadata := entry{name: metadataFile, body: "{architecture: amd64, creation_date: 1, properties: {type: oci}}"}
-	if _, err := m.add(form(t, tarOf(t, metadata), tarOf(t))); !errors.Is(err, api.UpgradeUnfinished) {
-		t.Errorf("an import: %v", err)
 	}
 }
 

@@ -59,7 +59,7 @@ type offer struct {
 	// server is set for a restricted client. Its server could otherwise offer the fingerprint of a popular image, and send it so slowly
 	// that the downloads of other projects wait.
 	server string
-	// reconvert says that a conversion for release 0.4.0 does not count as the offered image.
+	// reconvert says that a conversion of release 0.4.0 does not count as the offered image.
 	reconvert bool
 }
 
@@ -128,7 +128,7 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 		w.source = &from.ImageSource
 	}
 	row, err := s.findOrDownload(ctx, view, client, from, w, by, progress)
-	if err != nil || !w.Cached || !isOutdated(view, row) {
+	if err != nil || !w.Cached || !isOutdated(row) {
 		return row, err
 	}
 	w.reconvert = true

@@ -153,11 +153,6 @@ func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image,
 	if err != nil {
 		return nil, err
 	}
-	if meta.Properties[oci.TypeProperty] == oci.Type {
-		if err := checkApplications(s.cfg.Store.Local()); err != nil {
-			return nil, err
-		}
-	}
 	row := &state.Image{
 		Project: w.Project, Fingerprint: u.Fingerprint, Filename: w.Filename, Architecture: meta.Architecture, Size: u.Size,
 		Public: w.Public, AutoUpdate: w.AutoUpdate, Properties: map[string]string{}, Profiles: w.Profiles,

@@ -47,7 +47,7 @@ func (s *Service) advice(view *raftstore.View, fingerprint string) string {
 // linearizable read only if it shows a change.
 func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, stored []string) error {
 	unknown := s.unknown(view, stored)
-	if slices.Equal(unknown, s.logged) && (!hasMemberWarnings(view) || warnings.InSync(view.View, s.problems(view, unknown))) {
+	if slices.Equal(unknown, s.logged) && warnings.InSync(view.View, s.problems(view, unknown)) {
 		return nil
 	}
 	view, err := s.cfg.Store.Read(ctx)
@@ -61,14 +61,8 @@ func (s *Service) reportUnknown(ctx context.Context, view *raftstore.View, store
 		}
 	}
 	s.logged = unknown
-	if !hasMemberWarnings(view) {
-		return nil
-	}
 	return warnings.Sync(ctx, s.cfg.Env, view.View, s.problems(view, unknown))
 }
-
-// hasMemberWarnings is false while the leader may be of a version that resolves the warnings that it has not raised.
-func hasMemberWarnings(view *raftstore.View) bool { return view.Has(state.FeatureDataRecovery) }
 
 // problems describes the unknown images for this member's warnings.
 func (s *Service) problems(view *raftstore.View, unknown []string) warnings.Observed {

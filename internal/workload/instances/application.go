@@ -100,19 +100,16 @@ func (h *host) rebuildType(ctx context.Context, view *state.View, i, next *state
 
 // markType corrects api.ApplicationKey in the cloned row of an instance that is about to start. The root volume may have come from
 // a backup or a recovery, and a client may have changed the key.
-func (h *host) markType(ctx context.Context, view *state.View, i *state.Instance) error {
+func (h *host) markType(ctx context.Context, view *state.View, i *state.Instance) {
 	image, err := h.readApplication(ctx, view, i)
 	switch {
 	case err != nil: // the start fails with the same error, and knows how to report it
 	case image == nil:
 		delete(i.Config, api.ApplicationKey)
-	case !view.Has(state.FeatureApplications):
-		return api.Errorf(api.UpgradeUnfinished, "Application containers cannot start until all cluster members are upgraded")
 	default:
 		setConfig(i, h.exitKeys(i))
 		i.Config[api.ApplicationKey] = "true"
 	}
-	return nil
 }
 
 // exitKeys returns the keys that record the last exit of a stopped application container; none if that is not known.

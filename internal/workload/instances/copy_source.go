@@ -249,11 +249,6 @@ func (c *copySource) pull(ctx context.Context, target storage.Target, progress f
 	if !ok || owner.Offline {
 		return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
 	}
-	if !c.view.Has(state.FeatureSnapshots) { // which has no snapshots
-		return transferconn.PullLegacy(ctx, c.cfg.Peer(owner), owner, c.row.ID, c.allowInconsistent, func(stream io.Reader) error {
-			return c.cfg.Volumes.ReceiveVolume(ctx, target.Pool, target.Volume, transferconn.ProgressReader(stream, c.row.Name, progress))
-		})
-	}
 	request := transferconn.CopyRequest{Snapshot: c.snapshot, AllowInconsistent: c.allowInconsistent, Volumes: c.volumes}
 	conn, err := transferconn.Dial(ctx, c.cfg.Peer(owner), owner, transferconn.InstancePath+c.row.ID, request)
 	if err != nil {

@@ -47,7 +47,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 			}
 		}
 		settle := s.newSettle(i, post.Start)
-		if post.Terminal && i.Config[application.TerminalKey] == "" && view.Has(state.FeatureDockerDefaults) {
+		if post.Terminal && i.Config[application.TerminalKey] == "" {
 			settle.Config = collect.Merge(settle.Config, map[string]string{application.TerminalKey: "true"})
 		}
 		return s.createWith(ctx, state.InstanceCreate{Instance: *i}, settle, post.Start, by, func(i *state.Instance) error {
@@ -73,8 +73,8 @@ func (s *Service) create(ctx context.Context, record state.InstanceCreate, start
 // newSettle returns the last command of a creation, which settleType completes.
 func (s *Service) newSettle(i *state.Instance, start bool) state.InstanceSettle {
 	settle := state.InstanceSettle{ID: i.ID}
-	if view := s.cfg.Store.Local(); start && view.Has(state.FeatureInstanceRecords) {
-		if config, _ := view.Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
+	if start {
+		if config, _ := s.cfg.Store.Local().Expand(i); spec.CheckStartable(config) == nil { // what recordStart would propose
 			settle.Start, settle.Config = true, map[string]string{"volatile.idmap.current": i.Config["volatile.idmap.next"]}
 		}
 	}

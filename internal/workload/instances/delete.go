@@ -90,7 +90,7 @@ func (r *runner) abandon(ctx context.Context, i *state.Instance) error {
 		}
 	}
 	err := r.purge(ctx, i)
-	if err != nil && ctx.Err() == nil && i.Failure == "" && r.cfg.Store.Local().Has(state.FeatureInstanceRecords) { // raises a warning
+	if err != nil && ctx.Err() == nil && i.Failure == "" { // raises a warning
 		body := state.InstanceDelete{ID: i.ID, Generation: i.Generation, Failure: err.Error()}
 		_ = r.cfg.Propose(ctx, state.KindInstanceDelete, body, nil)
 	}

@@ -54,9 +54,6 @@ func (s *Service) PrepareImageUpdate(
 
 // checkUpdatable refuses an instance whose row rules an update out.
 func checkUpdatable(view *state.View, i *state.Instance) error {
-	if !view.Has(state.FeatureImageUpdates) {
-		return api.Errorf(api.UpgradeUnfinished, "Instances cannot be updated until all cluster members are upgraded")
-	}
 	if !i.IsApplication() {
 		return api.Errorf(api.BadRequest, "Instance %q is a system container, whose data an update of its root disk would erase", i.Name).
 			WithHint("use its package manager; or, to erase its files: incus rebuild IMAGE %s", commandTarget(i))

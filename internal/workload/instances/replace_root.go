@@ -117,7 +117,7 @@ func (s *Service) AwaitOldRoot(ctx context.Context, i *state.Instance) bool {
 
 // fixRoot returns the instance after ruling out that a switch of unknown outcome still replaces its root volume.
 func (r *runner) fixRoot(ctx context.Context, view *state.View, i *state.Instance) (*state.View, *state.Instance, error) {
-	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final || !view.Has(state.FeatureInstanceRecords) {
+	if pending := i.Operation(); pending.Kind != state.OperationRebuild || pending.Final {
 		return view, i, nil
 	}
 	body := state.InstanceRebuild{ID: i.ID, Generation: i.Generation, Abort: true}

@@ -30,9 +30,6 @@ func (s Snapshots) PrepareCreate(view *state.View, i *state.Instance, post api.I
 	if post.Stateful {
 		return "", nil, api.Errorf(api.NotImplemented, "Unable to create a stateful snapshot. CRIU isn't installed").WithHint("omit --stateful to snapshot the files and the configuration")
 	}
-	if withVolumes && !view.Has(state.FeatureVolumeGroups) {
-		return "", nil, api.Errorf(api.UpgradeUnfinished, "A snapshot with volumes requires that all members run a version that supports it")
-	}
 	parent, _ := view.Subject(i.ID)
 	if err := view.PermitSnapshots(parent.Project, parent.Pool, parent.Size, 1); err != nil {
 		return "", nil, err
@@ -104,11 +101,11 @@ func (r *runner) snapshot(ctx context.Context, view *state.View, i *state.Instan
 
 // snapshotBeforeStart takes the snapshot that the schedule @startup asks for.
 func (r *runner) snapshotBeforeStart(ctx context.Context, view *state.View, i *state.Instance) {
-	if r.offline || r.arriving || r.op.name == opRestore || r.op.name == opImageUpdate || !view.Has(state.FeatureSnapshots) {
+	if r.offline || r.arriving || r.op.name == opRestore || r.op.name == opImageUpdate {
 		return
 	}
 	parent, _ := view.Subject(i.ID)
-	r.cfg.Snapshots.BeforeStart(view, parent, func(req snapshots.Request) error {
+	r.cfg.Snapshots.BeforeStart(parent, func(req snapshots.Request) error {
 		_, err := r.snapshot(ctx, view, i, req)
 		return err
 	})

@@ -173,9 +173,7 @@ func (r *runner) recordStart(ctx context.Context, view *state.View, i *state.Ins
 	if next.Config[state.ReadyKey] == "true" || r.op.name == opAutostart { // left by the previous run
 		delete(next.Config, state.ReadyKey)
 	}
-	if err := r.markType(ctx, view, next); err != nil {
-		return nil, err
-	}
+	r.markType(ctx, view, next)
 	if _, err := spec.AssignNICs(view, next); err != nil { // a profile may have gained one
 		return nil, err
 	}

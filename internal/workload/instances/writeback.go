@@ -26,7 +26,7 @@ func (r *runner) writeBack(ctx context.Context, view *state.View) error {
 		}
 		return r.journal.drop(r.id)
 	}
-	i, err := r.proposeRecord(ctx, view, i, record)
+	i, err := r.proposeRecord(ctx, i, record)
 	if err != nil {
 		return err
 	}
@@ -47,18 +47,16 @@ func (r *runner) writeBack(ctx context.Context, view *state.View) error {
 
 // proposeRecord proposes the state of a record, and then its events. It returns the row with its new generation, which
 // invalidates this member's earlier proposals of unknown outcome.
-func (r *runner) proposeRecord(ctx context.Context, view *state.View, i *state.Instance, record *localRecord) (*state.Instance, error) {
+func (r *runner) proposeRecord(ctx context.Context, i *state.Instance, record *localRecord) (*state.Instance, error) {
 	body := state.InstancePower{
 		ID: i.ID, Generation: i.Generation, Running: record.Running, Failure: record.Failure, Config: record.Config,
-		Supersede: view.Has(state.FeatureInstanceRecords),
+		Supersede: true,
 	}
 	if err := r.proposePower(ctx, body, nil); err != nil {
 		return nil, err
 	}
 	i = i.Clone()
-	if body.Supersede {
-		i.Generation++
-	}
+	i.Generation++
 	body.Generation, body.Config, body.Supersede = i.Generation, nil, false
 	for _, event := range record.Events {
 		if err := r.emit(ctx, body, event); isStoreFailure(err) { // a refusal loses only the event

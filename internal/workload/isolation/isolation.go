@@ -89,7 +89,7 @@ func (r *reconciler) removeChain(ctx context.Context, chain network.Chain) error
 // report proposes this host's addresses if they have changed. On a standalone server, the report only wakes the ACLs' loop.
 func (r *reconciler) report(ctx context.Context, view *state.View) error {
 	isolates := len(isolatedBridges(view)) > 0 || view.Cluster().Enabled && len(view.ClosedProjects()) > 0
-	if !view.Cluster().Enabled && !isolates || !view.Has(state.FeatureIsolation) {
+	if !view.Cluster().Enabled && !isolates {
 		return nil
 	}
 	addresses, err := r.Addresses()

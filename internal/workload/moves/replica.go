@@ -57,7 +57,7 @@ func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundG
 	gate.open()
 	view := s.cfg.Store.Local()
 	r, ok := view.Replication(m.Subject())
-	if !ok || r.Receiver() != m.Target || !view.HasRoundsDuringMoves() {
+	if !ok || r.Receiver() != m.Target {
 		return nil
 	}
 	err := s.cfg.Replicas.CompleteReplica(ctx, m.Subject(), progress)

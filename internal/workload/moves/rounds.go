@@ -175,12 +175,6 @@ func (s *Service) incoming(ctx context.Context, call RoundCall) (storage.Incomin
 		return in, err
 	}
 	in.Retention = s.retention(m.ID)
-	if m.Source != m.Target && !view.HasRoundsDuringMoves() { // an older source may use the number of that round
-		gate := roundGate{replicas: s.cfg.Replicas, instance: m.Subject()}
-		if err := gate.interrupt(ctx); err != nil {
-			return in, err
-		}
-	}
 	for n, v := range m.Volumes {
 		if !streams(m, v) {
 			continue

@@ -98,11 +98,7 @@ func (r *reporter) report(ctx context.Context, id string, s source) error {
 		return err
 	}
 	body := state.OverlayReport{NetworkID: id, MemberID: s.member, Tunnel: tunnel}
-	err = r.cfg.Propose(ctx, state.KindOverlayReport, body, nil)
-	if errors.Is(err, api.UpgradeUnfinished) {
-		return api.Errorf(api.UpgradeUnfinished, "A tunnel behind NAT needs all members to be upgraded")
-	}
-	if err != nil {
+	if err := r.cfg.Propose(ctx, state.KindOverlayReport, body, nil); err != nil {
 		r.cfg.Log.Debug("cannot report the tunnel address; retrying", "network", id, "err", err)
 	}
 	return nil

@@ -37,7 +37,7 @@ type outcome struct {
 
 // IsUndecided reports whether this member has yet to find out if one of its records has data.
 func (s *Service) IsUndecided(view *state.View, p state.Subject) bool {
-	if p.MemberID != s.cfg.Store.ID() || p.IsMarked() || !view.Has(state.FeatureMissingData) || !view.MayLackData(p.MemberID) {
+	if p.MemberID != s.cfg.Store.ID() || p.IsMarked() || !view.MayLackData(p.MemberID) {
 		return false
 	}
 	last := s.surveyed.Load()
@@ -76,7 +76,7 @@ func (s *Service) Survey(ctx context.Context) error {
 	defer unlock()
 	member := s.cfg.Store.ID()
 	view, err := s.cfg.ReadWithin(ctx, surveyInterval) // before the listing: a row that is complete now has had its data since
-	if err != nil || !view.Has(state.FeatureMissingData) {
+	if err != nil {
 		return err
 	}
 	pools := inventory{service: s}

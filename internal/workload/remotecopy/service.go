@@ -19,7 +19,6 @@ import (
 	"io"
 	"net"
 
-	"incusd/api"
 	"incusd/internal/base/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/host/storage"
@@ -71,11 +70,4 @@ func (s *Service) task(view *state.View, project, role, kind string, work func(c
 		t.copies = s.copies
 	}
 	return t
-}
-
-func requireUpgraded(view *state.View) error {
-	if !view.Has(state.FeatureBackups) {
-		return api.Errorf(api.UpgradeUnfinished, "Copies between clusters are possible only when all members run a version that supports them")
-	}
-	return nil
 }

@@ -12,9 +12,6 @@ import (
 
 // PrepareSendInstance prepares to send an instance of this member or, if snap is not nil, that snapshot of it.
 func (s *Service) PrepareSendInstance(view *state.View, i *state.Instance, snap *state.Snapshot, post api.RemoteCopyPost) (Task, error) {
-	if err := requireUpgraded(view); err != nil {
-		return Task{}, err
-	}
 	if post.Live && snap == nil && i.Running { // Incus's client would not restart it on the target
 		return Task{}, api.Errorf(api.NotImplemented, "Unable to perform live container migration: it is not supported. Stop the container, or use --stateless").
 			WithHint("with --stateless, the files of the running container are copied")
@@ -73,9 +70,6 @@ func offerInstance(view *state.View, i *state.Instance, snap *state.Snapshot, wi
 
 // PrepareSendVolume is PrepareSendInstance for a custom volume.
 func (s *Service) PrepareSendVolume(view *state.View, row *state.Entity, snap *state.Snapshot, post api.RemoteCopyPost) (Task, error) {
-	if err := requireUpgraded(view); err != nil {
-		return Task{}, err
-	}
 	intent, err := intentOf(post, snap)
 	if err != nil {
 		return Task{}, err

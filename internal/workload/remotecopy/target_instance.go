@@ -19,7 +19,7 @@ import (
 // PrepareReceiveInstance prepares to create an instance on this member or, if existing is not nil, to refresh that one.
 // It adds its warnings to ctx.
 func (s *Service) PrepareReceiveInstance(ctx context.Context, view *raftstore.View, project string, existing *state.Instance, post api.InstancesPost, by *api.EventRequestor) (Task, error) {
-	if err := cmp.Or(requireUpgraded(view.View), checkPost(post, existing)); err != nil {
+	if err := checkPost(post, existing); err != nil {
 		return Task{}, err
 	}
 	if post.Profiles == nil {

@@ -15,9 +15,6 @@ import (
 
 // PrepareReceiveVolume is PrepareReceiveInstance for a custom volume.
 func (s *Service) PrepareReceiveVolume(ctx context.Context, view *raftstore.View, at entities.VolumeAt, existing *state.Entity, post api.StorageVolumesPost, options api.StorageVolumeSource, by *api.EventRequestor) (Task, error) {
-	if err := requireUpgraded(view.View); err != nil {
-		return Task{}, err
-	}
 	r := volumeReceiver{
 		Service: s, existing: existing, options: options, by: by, driver: view.PoolDriver(at.Pool), contentType: cmp.Or(post.ContentType, api.VolumeFilesystem),
 	}

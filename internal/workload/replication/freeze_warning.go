@@ -89,7 +89,7 @@ func (f *freezes) forgetEnded(view *state.View) {
 func (s *Service) reportFreeze(ctx context.Context, id string, round storage.Round, frozen time.Duration) {
 	view := s.cfg.Store.Local().View
 	i, ok := view.Instance(id)
-	if !ok || !view.Has(state.FeatureFreezeWarning) {
+	if !ok {
 		return
 	}
 	if !i.Running || i.Failure != "" { // the round has only delayed a start

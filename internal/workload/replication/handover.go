@@ -15,7 +15,7 @@ import (
 //
 // If a pool only cannot be mounted, the holder waits for the grace period, because disks may appear late after a boot.
 func (c *scheduler) wantHandover(ctx context.Context, view *state.View, r *state.Replication, unmounted map[string]time.Time) {
-	if !r.Phase().IsArmed() || !view.IsDownForPool(r) || !view.Has(state.FeaturePoolFailures) {
+	if !r.Phase().IsArmed() || !view.IsDownForPool(r) {
 		return
 	}
 	pool, condition := view.UnavailablePool(r, r.Owner)

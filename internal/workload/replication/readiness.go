@@ -241,9 +241,6 @@ func (s *Service) watchReadiness(ctx context.Context) {
 
 // reportChanges checks the storage for all replicas, and everything else for those with automatic failover.
 func (c *hostCheck) reportChanges(ctx context.Context) error {
-	if !c.view.Has(state.FeatureReadiness) {
-		return nil
-	}
 	member, changed := c.cfg.Store.ID(), map[string]string{}
 	for _, r := range c.held {
 		examine := c.storageObstacle
@@ -265,13 +262,10 @@ func (c *hostCheck) reportChanges(ctx context.Context) error {
 	return c.cfg.ProposeWithin(ctx, askTimeout, state.KindReplicaReadiness, state.ReplicaReadiness{Member: member, Obstacles: changed}, nil)
 }
 
-// askObstacle returns why a member could not start an instance now; "" if it could, or if it is too old to tell.
+// askObstacle returns why a member could not start an instance now; "" if it could.
 func (s *Service) askObstacle(ctx context.Context, view *state.View, r *state.Replication, m *state.Member) (obstacle string, err error) {
-	switch {
-	case m.ID == s.cfg.Store.ID():
+	if m.ID == s.cfg.Store.ID() {
 		return s.Obstacle(ctx, view, r), nil
-	case !m.Has(state.FeatureReadiness):
-		return "", nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

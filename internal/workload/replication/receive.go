@@ -57,13 +57,9 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 	if r.Last != nil && r.Last.Content.Equal(round.Content) {
 		round.Content = nil
 	}
-	if view := s.cfg.Store.Local().View; view.Has(state.FeatureReadiness) {
-		round.Memory = call.Memory
-		if call.Memory == 0 && r.Last != nil { // a stopped container will need as much as before
-			round.Memory = r.Last.Memory
-		}
-	} else if r.Protection.Auto {
-		round.Obstacle = s.Obstacle(ctx, view, r)
+	round.Memory = call.Memory
+	if call.Memory == 0 && r.Last != nil { // a stopped container will need as much as before
+		round.Memory = r.Last.Memory
 	}
 	outcome := state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Round: round, Interim: call.Kind == roundInterim}
 	if err := s.report(ctx, outcome); err != nil {

@@ -147,7 +147,7 @@ func roundVersionOf(view *state.View, r *state.Replication) roundVersion {
 // wantVerification starts the verification of a complete replica if that is due.
 func (c *scheduler) wantVerification(ctx context.Context, view *state.View, r *state.Replication) {
 	complete := r.Last != nil && r.NextHolder == "" && !r.Recovered
-	if complete && view.CheckVerifiable() == nil && c.pass.IsDue(r.Verification.Due) {
+	if complete && c.pass.IsDue(r.Verification.Due) {
 		job := controller.Job{Kind: "verify", ID: r.Instance}
 		c.jobs.Want(ctx, c.pass, job, r.Epoch, func(ctx context.Context) (time.Time, error) { return c.scheduledVerification(ctx, r) })
 	}

@@ -31,9 +31,6 @@ const (
 // Verify compares the replica of an instance of this member with its volumes, and repairs it if they differ. It returns the
 // difference that it has repaired, or "".
 func (s *Service) Verify(ctx context.Context, id string, progress func(string)) (difference string, err error) {
-	if err := s.cfg.Store.Local().CheckVerifiable(); err != nil {
-		return "", err
-	}
 	restricted := s.prepareRequest(ctx, id)
 	difference, err = s.verify(ctx, id, verifier{requested: true, background: restricted, progress: progress})
 	if errors.Is(err, errInterrupted) {
@@ -57,9 +54,8 @@ func (s *Service) scheduledVerification(ctx context.Context, r *state.Replicatio
 
 // ReportDifference schedules the verification of a replica on which a move has built a copy that differs.
 func (s *Service) ReportDifference(ctx context.Context, id string, difference error) {
-	view := s.cfg.Store.Local()
-	r, ok := view.Replication(id)
-	if !ok || view.CheckVerifiable() != nil {
+	r, ok := s.cfg.Store.Local().Replication(id)
+	if !ok {
 		return
 	}
 	if err := s.reportOutcome(ctx, r, state.VerifiedSuspect, difference, false); err != nil {

@@ -131,9 +131,9 @@ func (s *Service) finish(parent state.Subject, err error) {
 }
 
 // BeforeStart calls take if an instance's schedule has @startup. A failure raises a warning, and does not prevent the start.
-func (s *Service) BeforeStart(view *state.View, parent state.Subject, take func(req Request) error) {
+func (s *Service) BeforeStart(parent state.Subject, take func(req Request) error) {
 	if wantsStartup(parent) {
-		s.finish(parent, take(Request{startup: view.Has(state.FeatureStartupSnapshots)}))
+		s.finish(parent, take(Request{startup: true}))
 	}
 }
 

@@ -70,7 +70,7 @@ func ApplicationKeys(view *state.View, i *state.Instance, old, next *application
 		}
 	}
 	becomesApplication := old == nil && !i.IsApplication()
-	if becomesApplication && config[application.DefaultsKey] == "" && view.Has(state.FeatureDockerDefaults) {
+	if becomesApplication && config[application.DefaultsKey] == "" {
 		changes[application.DefaultsKey] = application.DockerDefaults
 	}
 	maps.Copy(changes, ApplicationMarks(next))

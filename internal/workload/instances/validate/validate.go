@@ -30,16 +30,10 @@ func Config(view *state.View, before, after *state.Instance) error {
 	if err := schema.CheckCredentials(expandedBefore, expanded); err != nil {
 		return err
 	}
-	if err := cmp.Or(view.CheckPlacementGroup(after.Config), view.CheckReplicationKeys(after.Config)); err != nil {
-		return err
-	}
 	if err := view.CheckBackupKeys(before.Config, after.Config, before.ID == ""); err != nil {
 		return err
 	}
 	if err := view.CheckDiskOptions(state.APIDevices(after.Devices)); err != nil {
-		return err
-	}
-	if err := cmp.Or(view.CheckHealthKeys(before.Config, after.Config), view.CheckProgramKeys(before.Config, after.Config)); err != nil {
 		return err
 	}
 	err := schema.CheckDevices(state.APIDevices(before.Devices), state.APIDevices(after.Devices), view.NetworkTypes(after.Project))
