@@ -51,7 +51,6 @@ func (s *Server) offsiteBackupsGet(c *call, view *raftstore.View, r *state.Backu
 	if err != nil {
 		return reply{}, err
 	}
-	backups.WarnOfLosses(c.Context(), view.View, c.offsiteCaller(), scope.all)
 	shown := collect.Map(listed, func(b *backups.Backup) api.OffsiteBackup { return b.OffsiteBackup })
 	return listedItems(c, view, shown, offsiteBackupURL)
 }
@@ -146,11 +145,6 @@ func (s *Server) offsiteRestorePost(c *call, view *raftstore.View, project strin
 	}
 	post := peekBody[api.OffsiteRestorePost](c)
 	m, b, err := s.placeRestore(c, view, project, post)
-	if err == nil && m != nil && !m.Has(state.FeatureLostData) && !post.Copy {
-		if err := s.checkRestoreOnOldMember(c, view, project, post); err != nil {
-			return reply{}, err
-		}
-	}
 	if m != nil || err != nil {
 		return s.forwardLongRunning(c, m), err
 	}
@@ -208,19 +202,6 @@ func (s *Server) placeRestore(
 		m, err = s.remoteMember(c, view, home)
 	}
 	return m, b, err
-}
-
-// checkRestoreOnOldMember is backups.CheckOldMember for the backup that the path names.
-func (s *Server) checkRestoreOnOldMember(c *call, view *raftstore.View, project string, post api.OffsiteRestorePost) error {
-	if self, ok := s.self(view); ok && self.Witness { // it cannot read the backup
-		return api.Errorf(api.UpgradeUnfinished, "A witness cannot pass a restore on to a member of an earlier release").
-			WithHint("run the command on another member, or upgrade all members")
-	}
-	_, b, err := s.findOffsiteBackup(c)
-	if err != nil {
-		return err
-	}
-	return backups.CheckOldMember(view.View, b, project, post)
 }
 
 // backupMissingGet plans the restore of everything that the cluster lacks: GET /1.0/backup-missing?repository=&target=.

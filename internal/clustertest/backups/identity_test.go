@@ -125,28 +125,6 @@ func TestOnlyOneOfTwoConcurrentRestoresOfAVolumeSucceeds(t *testing.T) {
 	})
 }
 
-func TestOldMemberGetsNoRestoreThatMeetsANamesake(t *testing.T) {
-	fixture.Virtual(t, func(t *testing.T) {
-		c := newCluster(t, 1)
-		b := c.backUp("web")
-		check := func(post api.OffsiteRestorePost) error {
-			return backups.CheckOldMember(c.first.View().View, &backups.Backup{OffsiteBackup: b}, "default", post)
-		}
-		c.must(check(api.OffsiteRestorePost{Replace: true}))
-		c.deleteInstance("web")
-		c.deleteVolume("data")
-		c.must(check(api.OffsiteRestorePost{}))
-
-		c.launch("default", "shop", "data")
-		volume := b.Volumes[0].SubjectID
-		requireReason(t, check(api.OffsiteRestorePost{}), api.UpgradeUnfinished, `volume "data"`)
-		requireReason(t, check(api.OffsiteRestorePost{VolumeID: volume, Replace: true}), api.UpgradeUnfinished, `volume "data"`)
-		requireReason(t, check(api.OffsiteRestorePost{Name: "shop", Replace: true}), api.Conflict, "another one")
-		c.must(check(api.OffsiteRestorePost{VolumeID: volume, Replace: true, Overwrite: c.status(c.api, "data").SubjectID}))
-		c.must(check(api.OffsiteRestorePost{Name: "copy", Copy: true}))
-	})
-}
-
 func TestNoHintLeadsFromADeletedVolumeToItsNamesake(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c := newCluster(t, 2)

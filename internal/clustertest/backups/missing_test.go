@@ -70,11 +70,6 @@ func TestLostMemberIsListedBeforeItsRemovalAndRestoredAfterIt(t *testing.T) {
 		c.must(fixture.RemoveMember(c.Context(), c.first, "m3", true))
 		c.requireMissing(c.addTenant("red", api.ConfigMap{"restricted.backups": "allow"}), "")
 		c.requireMissing(c.api, "data>m2 web>m2 unsaved!lost")
-		var warnings []string
-		c.backups(c.first.ClientWith(client.Options{OnWarning: func(text string) { warnings = append(warnings, text) }}), "web")
-		if len(warnings) != 1 || !strings.Contains(warnings[0], "removed members: 3") {
-			t.Errorf("the client of release 0.4.0 would get the warnings %q", warnings)
-		}
 		c.execute(c.requireMissing(c.api.WithTarget("m1"), "data>m1 web>m1 unsaved!lost"))
 		c.requireSource("web", "data-m3")
 		c.requireContent("web", "data-m3", "one one")

@@ -116,12 +116,8 @@ func (s *Service) record(ctx context.Context, body state.BackupRecord, snapshot 
 	if failure != nil {
 		body.Attempt = state.BackupOutcome{Failure: state.TruncateReason(failure.Error()), IsPublic: isPublic(failure)}
 	}
-	if s.cfg.Store.Local().Has(state.FeatureBackupOutcomes) {
-		b, _ := parseSnapshot(snapshot)
-		body.Volumes = b.contents()[1:]
-	} else {
-		body.Scheduled = false
-	}
+	b, _ := parseSnapshot(snapshot)
+	body.Volumes = b.contents()[1:]
 	defer s.wake.Notify()
 	if err := s.cfg.ProposeWithin(ctx, storeTimeout, state.KindBackupRecord, body, nil); err != nil {
 		s.cfg.Log.Warn("cannot record the outcome of a backup", "repository", body.Name, "subject", body.Subject, "err", err)

@@ -145,28 +145,20 @@ func (s *Service) historyTags(ctx context.Context, r *state.BackupRepository, cl
 		return nil, repositoryError(err)
 	}
 	view, backups, now := s.cfg.Store.Local().View, parseSnapshots(snapshots), s.cfg.Now()
-	origin := view.Cluster().BackupOrigin
-	isUpgraded := view.Has(state.FeatureBackupOutcomes)
-	if isSuperseded(view, backups) && !(claim && isUpgraded) {
-		return nil, s.yield(ctx, view, r)
+	if isSuperseded(view, backups) && !claim {
+		return nil, s.yield(ctx, r)
 	}
-	e := epoch{writer: origin}
-	if isUpgraded { // in a later epoch, the backups of older members would count as diverged
-		e = nextEpoch(view, backups, now)
-	}
-	return append(e.tags(origin), tag(tagSerial, strconv.FormatInt(nextSerial(backups, now), 10))), nil
+	tags := nextEpoch(view, backups, now).tags(view.Cluster().BackupOrigin)
+	return append(tags, tag(tagSerial, strconv.FormatInt(nextSerial(backups, now), 10))), nil
 }
 
 // yield pauses a repository that another cluster has claimed, and returns the error that says so.
-func (s *Service) yield(ctx context.Context, view *state.View, r *state.BackupRepository) error {
-	superseded := api.Errorf(api.Conflict, "A cluster that was rebuilt or recovered from this one uses the backup repository %q", r.Name)
-	if !view.Has(state.FeatureBackupOutcomes) {
-		return superseded.WithHint("shut this cluster down; or upgrade all its members, and then run: incus backup repo resume %s", r.Name)
-	}
+func (s *Service) yield(ctx context.Context, r *state.BackupRepository) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	if err := s.update(ctx, r, state.BackupRepositoryUpdate{Paused: new(true), Superseded: true}, nil); err != nil {
 		s.cfg.Log.Warn("cannot pause a backup repository that another cluster uses", "repository", r.Name, "err", err)
 	}
-	return superseded.WithHint("shut this cluster down; or shut the other one down, and run: incus backup repo resume %s", r.Name)
+	return api.Errorf(api.Conflict, "A cluster that was rebuilt or recovered from this one uses the backup repository %q", r.Name).
+		WithHint("shut this cluster down; or shut the other one down, and run: incus backup repo resume %s", r.Name)
 }

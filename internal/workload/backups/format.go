@@ -178,7 +178,7 @@ func (s *Service) loadIndex(ctx context.Context, b *Backup) (x *index, err error
 
 // The tags of a snapshot have the form KEY=VALUE, with an escaped value. Its host is the ID of its subject.
 const (
-	// tagWriter has the writer of an epoch. Release 0.4.0 deletes only backups that have its origin there.
+	// tagWriter has the writer of an epoch, which is the origin in the epoch 0.
 	tagWriter = "cluster"
 	// tagOrigin, tagEpoch and tagAncestor are omitted in the epoch 0. tagAncestor has WRITER/UNIX-TIME/SERIAL.
 	tagOrigin   = "origin"

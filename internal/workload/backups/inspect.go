@@ -81,7 +81,7 @@ func (w *window) inspect(ctx context.Context, deleted []string) (*inspection, er
 	r.Maintenance = w.result
 	all := describeAll(view, &r, snapshots, w.cfg.Now())
 	if isSuperseded(view, all) {
-		return nil, w.yield(ctx, view, current)
+		return nil, w.yield(ctx, current)
 	}
 	in := &inspection{view: view}
 	isDeleted := collect.Set(collect.Map(deleted, state.ShortBackupID))
@@ -98,9 +98,6 @@ func (w *window) inspect(ctx context.Context, deleted []string) (*inspection, er
 		return nil, err
 	}
 	corrections := in.compare(&r, deleted)
-	if !view.Has(state.FeatureBackupOutcomes) {
-		return in, nil
-	}
 	if view.Has(state.FeatureBackupInventory) {
 		changes := in.compareInventory(&r, snapshots, isDeleted)
 		body := state.BackupInventoryUpdate{BackupRepositoryRef: r.Ref(), Vanished: len(in.vanished)}

@@ -34,7 +34,7 @@ func (s *Service) PlanMissing(ctx context.Context, view *raftstore.View, c Calle
 		return nil, err
 	}
 	inv := &inventory{
-		isUpgraded: view.Has(state.FeatureLostData), settled: map[string]bool{}, history: readHistory(view.View),
+		settled: map[string]bool{}, history: readHistory(view.View),
 		members:       collect.Map(view.Members(), func(m *state.Member) string { return m.Name }),
 		volumeProject: func(project string) string { return view.Owner(project, state.ProjectFeatureVolumes) },
 		covers: func(project string, isVolume bool) bool {
@@ -217,18 +217,6 @@ func deletedPrerequisite(view *state.View, l *state.Loss) string {
 		}
 	}
 	return ""
-}
-
-// WarnOfLosses adds a warning to ctx if the caller's projects have recorded losses. It accompanies each list of backups, from which the
-// client of release 0.4.0 would otherwise conclude that nothing is missing.
-func WarnOfLosses(ctx context.Context, view *state.View, c Caller, allProjects bool) {
-	lost := collect.Filter(view.Losses(), func(l *state.Loss) bool {
-		return !l.Settled && (allProjects || l.Project == c.Project) && (!c.Restricted || c.MayUse(l.Project) == nil)
-	})
-	if len(lost) > 0 {
-		warn(ctx, "instances and volumes that were lost with removed members: %d; "+
-			"incus backup restore --missing restores them, with a client of 0.5.0 or later", len(lost))
-	}
 }
 
 // Dismiss gives up a lost instance or volume. It fails with api.Conflict if the subject has a row.

@@ -27,8 +27,6 @@ type inventory struct {
 	history    history
 	// members has the names of the current members.
 	members []string
-	// isUpgraded says that all members restore by identity.
-	isUpgraded bool
 	// defaultPools has the root pool of each project's default profile.
 	defaultPools map[string]string
 	// volumeProject returns the project that has the volumes of a project's instances.
@@ -359,9 +357,6 @@ func (p *missingPlanner) chooseBackup(x *subject) {
 			"is not restored, because its backup is of another project that had that name")
 	case x.needs != "":
 		x.refuse(fmt.Sprintf("create the %s again, and repeat this command", x.needs), "is not restored, because its %s was deleted", x.needs)
-	case !p.isUpgraded:
-		x.refuse("upgrade all members, and repeat the command; or restore it by name",
-			"is not restored, because a member of an earlier release could mistake another volume for one of the backup")
 	default:
 		p.planRestore(x, from)
 	}

@@ -228,7 +228,7 @@ func TestPlanOfMissingSubjects(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inv := &test.inv
-			inv.isUpgraded, inv.members, inv.defaultPools = true, []string{"m1", "m2", "m3"}, map[string]string{"default": "p"}
+			inv.members, inv.defaultPools = []string{"m1", "m2", "m3"}, map[string]string{"default": "p"}
 			inv.volumeProject, inv.covers = func(project string) string { return project }, func(string, bool) bool { return true }
 			for n := range inv.backups { // the plan takes the latest of the defaults
 				if b := &inv.backups[n]; b.Defect == "" && b.DefaultFor == nil {

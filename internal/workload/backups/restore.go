@@ -15,7 +15,6 @@ import (
 	"incusd/internal/host/storage"
 	"incusd/internal/server/operations"
 	"incusd/internal/state"
-	"incusd/internal/workload/entities"
 )
 
 // A restore is one request to restore a backup on this member.
@@ -92,32 +91,6 @@ func Home(view *state.View, b *Backup, project string, post api.OffsiteRestorePo
 		return exists
 	})
 	return home
-}
-
-// CheckOldMember refuses a restore that a member of release 0.4.0 would get wrong. Such a member takes any instance or volume with the
-// name of one in the backup for that one, and mounts or overwrites it.
-func CheckOldMember(view *state.View, b *Backup, project string, post api.OffsiteRestorePost) error {
-	if post.Copy {
-		return nil
-	}
-	volumes := b.Volumes
-	if v, isVolume := restoredVolume(b, post); isVolume {
-		v.SubjectID, v.Name = cmp.Or(post.Overwrite, v.SubjectID), cmp.Or(post.Name, v.Name)
-		volumes = []api.BackupSubject{v}
-	} else if i, ok := view.InstanceNamed(project, cmp.Or(post.Name, b.Name)); ok && !mayWriteTo(view, i, b, post) {
-		p, _ := view.Subject(i.ID)
-		return errNamesake(p)
-	}
-	for _, v := range volumes {
-		_, exists := findVolume(view, project, v.SubjectID)
-		at := entities.VolumeAt{Pool: cmp.Or(post.Pool, v.Pool), Project: project, Name: v.Name}
-		if !exists && len(volumesNamed(view, at)) > 0 {
-			return api.Errorf(api.UpgradeUnfinished,
-				"A member of an earlier release would mistake the existing volume %q for the one in the backup", v.Name).
-				WithHint("upgrade all members, rename that volume, or restore a copy with --as NAME")
-		}
-	}
-	return nil
 }
 
 // ErrElsewhere returns the error for a restore on another member than its Home. The user may mean a deleted volume of the same name

@@ -194,7 +194,7 @@ func (r *instanceRestore) create(ctx context.Context, view *raftstore.View) (ste
 // of a deleted instance to return to a network that its project has left.
 func (r *instanceRestore) keptNetworks(view *state.View) []string {
 	project := r.caller.Project
-	if !view.Has(state.FeatureForeignNetworks) || r.backup.Project != project {
+	if r.backup.Project != project {
 		return nil
 	}
 	networks := view.ForeignNetworks(project, state.RowDevices(r.index.Instance.ExpandedDevices))

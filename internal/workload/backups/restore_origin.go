@@ -14,10 +14,9 @@ import (
 // laterListingTimeout keeps an unreachable second repository from delaying a restore for long.
 const laterListingTimeout = 30 * time.Second
 
-// recordOrigin records that a subject continues one of the backup. It fails if another restore has got ahead of this one. Until all
-// members are upgraded it records nothing, and a later restore does not recognize the subject.
+// recordOrigin records that a subject continues one of the backup. It fails if another restore has got ahead of this one.
 func (r *restore) recordOrigin(ctx context.Context, subject, origin string) error {
-	if r.post.Copy || !r.cfg.Store.Local().Has(state.FeatureLostData) {
+	if r.post.Copy {
 		return nil
 	}
 	view, err := r.cfg.ReadWithin(ctx, storeTimeout)

@@ -53,11 +53,6 @@ func (t *trial) run(ctx context.Context, r *state.BackupRepository, in *inspecti
 		return api.Errorf(api.NotFound, "The repository has no backup of an existing or lost instance or volume to restore").
 			WithHint("create one first: incus backup create --all")
 	}
-	if len(t.misfits) > 0 && !t.view.Has(state.FeatureBackupOutcomes) {
-		p, _ := t.view.Subject(t.misfits[0].Subject)
-		return api.Errorf(api.Conflict, "The backup %.8s of the %s is %s", t.misfits[0].Snapshot, p, api.BackupTooLarge).
-			WithHint("raise its size, and verify again")
-	}
 	return t.inWindow(ctx, r.Ref(), t.progress, func(w *window) error {
 		w.result.Misfits = t.update(w.result.Misfits)
 		in, err := w.inspect(ctx, nil)

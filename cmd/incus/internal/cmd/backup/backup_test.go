@@ -52,10 +52,9 @@ func TestRetryAfterALostReplySendsTheSamePassword(t *testing.T) {
 	}
 }
 
-// withPlans returns a server of this release, which answers with each plan once, and then repeats the last one.
+// withPlans returns a server that answers with each plan once, and then repeats the last one.
 func withPlans(t *testing.T, plans ...api.MissingPlan) *clitest.Shell {
 	s := withBackup(t)
-	s.Reply("GET /1.0", map[string]any{"api_extensions": api.Extensions()})
 	var requests atomic.Int32
 	s.Handle("GET /1.0/backup-missing", func(w http.ResponseWriter, _ *http.Request) {
 		plan := plans[min(int(requests.Add(1)), len(plans))-1]
@@ -135,12 +134,18 @@ func TestDeletionByNameSparesTheBackupsOfWhatIsLost(t *testing.T) {
 	s.MustFail(t, "Error: User aborted operation\n", "no\n", "backup", "delete", "web", "--all")
 }
 
-func TestOldServerIsNotAskedForWhatItGetsWrong(t *testing.T) {
+func TestOldServerNeitherRestoresNorDeletesByName(t *testing.T) {
 	s := withBackup(t)
-	s.Reply("GET /1.0", api.Server{})
+	s.Reply("GET /internal/build", api.ServerBuild{Version: "0.4.0"})
+	for _, command := range []string{"restore web", "restore --missing", "dismiss web", "delete web --all --yes"} {
+		requireFailure(t, s, "it runs 0.4.0, and 0.5.0 is required", strings.Fields("backup "+command)...)
+	}
+	s.WantNoWrites(t)
+}
+
+func TestNamesakeIsNotOverwrittenUnasked(t *testing.T) {
+	s := withBackup(t)
 	s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: api.BackupSubject{SubjectID: "other", Pool: "local", Name: "data"}}})
-	requireFailure(t, s, "upgrade it to 0.5.0", "backup", "restore", "--missing")
-	requireFailure(t, s, "would mistake the existing volume local/data", "backup", "restore", "web")
 	requireFailure(t, s, "add --overwrite", "backup", "restore", "--volume", "local/data")
 	s.WantNoWrites(t)
 }

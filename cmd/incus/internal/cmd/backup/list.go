@@ -114,8 +114,7 @@ func reportUnscheduled(a *cli.App, statuses []api.BackupStatus) {
 	for _, kind := range [][2]string{{api.BackupOfInstance, "Instances"}, {api.BackupOfVolume, "Volumes"}} {
 		var names []string
 		for _, s := range statuses {
-			// A server of release 0.4.0 does not set Unprotected.
-			if s.Type == kind[0] && (s.Unprotected || s.Type == api.BackupOfInstance && s.Schedule == "" && !s.Excluded) {
+			if s.Type == kind[0] && s.Unprotected {
 				names = append(names, strings.TrimPrefix(describe(s.Project, s.BackupSubject), s.Type+" "))
 			}
 		}

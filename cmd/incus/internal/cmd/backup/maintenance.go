@@ -169,7 +169,7 @@ func (cat *catalog) deletableOf(wanted api.BackupSubject, everywhere []api.Backu
 // checkNotLost refuses to delete by name the backups of a lost instance or volume. They are its only copy, and the user may mean
 // another one that has, or had, the same name.
 func checkNotLost(ctx context.Context, c *client.Client, repository string, backups []api.OffsiteBackup) error {
-	if canPlan, err := restoresByIdentity(ctx, c); err != nil || !canPlan {
+	if err := cli.RefuseOldServer(ctx, c); err != nil {
 		return err
 	}
 	plan, err := c.MissingPlan(ctx, repository, true)

@@ -29,22 +29,12 @@ type rebuild struct {
 	failed map[string]bool
 }
 
-// restoresByIdentity reports whether the server is of release 0.5.0 or later.
-func restoresByIdentity(ctx context.Context, c *client.Client) (bool, error) {
-	server, _, err := c.Server(ctx)
-	return err == nil && slices.Contains(server.APIExtensions, "backup_missing"), err
-}
-
-// begin refuses a server that cannot plan.
+// begin refuses a server that cannot plan, and an invalid target.
 func (r *rebuild) begin(ctx context.Context) error {
-	canPlan, err := restoresByIdentity(ctx, r.client)
-	if err == nil && !canPlan {
-		return api.Errorf(api.NotImplemented, "The server is too old to tell which instances and volumes are missing").
-			WithHint("upgrade it to 0.5.0, or use the incus command that came with it; incus backup restore NAME works with both")
+	if err := cli.RefuseOldServer(ctx, r.client); err != nil {
+		return err
 	}
-	if err == nil {
-		_, err = cli.WithTarget(ctx, r.client, r.target)
-	}
+	_, err := cli.WithTarget(ctx, r.client, r.target)
 	return err
 }
 

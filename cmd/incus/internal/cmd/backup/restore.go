@@ -89,6 +89,9 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if err := cmp.Or(configErr, devicesErr); err != nil {
 		return err
 	}
+	if err := cli.RefuseOldServer(ctx, c); err != nil { // it would take any volume with the name of one in the backup for that one
+		return err
+	}
 	cat, err := readCatalog(ctx, c, f.repository, false)
 	if err != nil {
 		return err
@@ -131,9 +134,6 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 	if existing != nil && f.overwrite && !f.isVolume {
 		post.Overwrite = existing.SubjectID
 	}
-	if err := checkOldServer(ctx, c, cat.statuses, from, post); err != nil {
-		return err
-	}
 	post.Replace = existing != nil && !existing.LacksData && !post.Copy
 	if post.Pool == "" && wanted.Pool != from.subject.Pool { // the volume has moved to another pool since
 		post.Pool = wanted.Pool
@@ -172,26 +172,6 @@ func errNamesake(a *cli.App, existing api.BackupStatus, from version) error {
 		describeBackup(a, from.backup), describe(existing.Project, existing.BackupSubject), owner).
 		WithHint("restore a copy with --as NAME, or what a removed member had with --missing; " +
 			"to replace the data of the existing one nevertheless, add --overwrite")
-}
-
-// checkOldServer refuses to restore an instance if a server of release 0.4.0 would attach, or overwrite, another volume that has the
-// name of one in the backup.
-func checkOldServer(ctx context.Context, c *client.Client, statuses []api.BackupStatus, from version, post api.OffsiteRestorePost) error {
-	if post.Copy || post.Overwrite != "" || from.isIncluded() {
-		return nil
-	}
-	for _, v := range from.backup.Volumes {
-		exists := slices.ContainsFunc(statuses, func(s api.BackupStatus) bool { return isOwn(s, v) })
-		if exists || len(namesakes(statuses, v)) == 0 {
-			continue
-		}
-		if isSafe, err := restoresByIdentity(ctx, c); err != nil || isSafe {
-			return err
-		}
-		return api.Errorf(api.NotImplemented, "The server would mistake the existing %s for the one in the backup", describe("", v)).
-			WithHint("upgrade it to 0.5.0, rename that volume, or restore a copy with --as NAME")
-	}
-	return nil
 }
 
 // confirmReplacement asks only on a terminal, so that scripts can restore a backup as they restore a snapshot.
