@@ -13,7 +13,8 @@
 //   - Nothing is deleted before the repository has passed a check, and the last backup of an existing subject never expires.
 //   - The default retention deletes only what the default schedule has taken since the repository was added.
 //   - A backup leaves the inventory before it is deleted, so an interrupted deletion is never taken for a loss.
-//   - A backup with a defect is never a default, and does not count for the retention. markDefaults alone chooses the defaults.
+//   - A backup with a defect is never a default, and does not count for the retention. markDefaults marks the defaults of one
+//     repository, and package backupchoice chooses among repositories and origins.
 //   - Of the clusters that descend from one origin, only the one with the latest epoch writes to a repository.
 //   - A paused repository is only read, except by the request that resumes it.
 //   - The content of a backup is untrusted: a restore validates it like an imported archive. Its tags are written by the daemon, and

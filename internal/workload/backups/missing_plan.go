@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/shared/backupchoice"
 	"incusd/internal/state"
 )
 
@@ -75,6 +76,10 @@ type version struct {
 	subject api.BackupSubject
 }
 
+func (v version) Backup() *api.OffsiteBackup { return &v.backup.OffsiteBackup }
+
+func (v version) SubjectID() string { return v.subject.SubjectID }
+
 func (x *subject) isVolume() bool { return x.Pool != "" }
 
 func (x *subject) String() string { return describeSubject(x.Project, x.BackupSubject) }
@@ -86,30 +91,13 @@ func (x *subject) refuse(hint, predicate string, args ...any) {
 	}
 }
 
-func (x *subject) latest() version { return x.versions[len(x.versions)-1] }
-
-// defaultVersion returns the latest among the defaults that the repositories have for the subject, or else for its nearest origin.
-// If the default of an origin is later than the restore, the origin's latest version without a defect takes its place.
-func (x *subject) defaultVersion() (version, bool) {
+// defaultVersion returns the version to restore; the zero value if the subject has none. It also shows when the subject last existed,
+// because a defect can make the time of a later backup meaningless.
+func (x *subject) defaultVersion() version {
 	if len(x.versions) == 0 {
-		return version{}, false
+		return version{}
 	}
-	ownID := cmp.Or(x.SubjectID, x.latest().subject.SubjectID) // a subject that is known only from its backups has no ID at first
-	for _, id := range append([]string{ownID}, x.origins...) {
-		usable := collect.Filter(x.versions, func(v version) bool { return v.subject.SubjectID == id && v.backup.Defect == "" })
-		defaults := collect.Filter(usable, func(v version) bool { return slices.Contains(v.backup.DefaultFor, id) })
-		// An old cluster that has returned still writes to a repository that this cluster has not claimed.
-		if own := collect.Filter(defaults, func(v version) bool { return !v.backup.Predecessor && !v.backup.Foreign }); len(own) > 0 {
-			defaults = own
-		}
-		if len(defaults) > 0 {
-			return defaults[len(defaults)-1], true
-		}
-		if len(usable) > 0 {
-			return usable[len(usable)-1], true
-		}
-	}
-	return version{}, false
+	return backupchoice.Default(x.versions, append([]string{x.SubjectID}, x.origins...))
 }
 
 // wasRestoredBefore reports whether a backup of one of the subject's origins is later than the restore of that origin.
@@ -219,7 +207,7 @@ func (p *missingPlanner) assignBackups() (unknown []*subject, foreign int) {
 func (p *missingPlanner) judgeUnknown(unknown []*subject) {
 	namesakes := map[fullName]int{}
 	for _, x := range unknown {
-		last := x.evidence()
+		last := x.defaultVersion()
 		x.BackupSubject, x.Project, x.pool = last.subject, last.backup.Project, p.defaultPools[last.backup.Project]
 		if x.isVolume() {
 			x.Project, x.pool = p.volumeProject(x.Project), x.Pool
@@ -227,7 +215,7 @@ func (p *missingPlanner) judgeUnknown(unknown []*subject) {
 		}
 	}
 	for _, x := range unknown {
-		if last := x.evidence().backup; last.isAfterState && !p.settled[last.projectTag] {
+		if last := x.defaultVersion().backup; last.isAfterState && !p.settled[last.projectTag] {
 			x.Cause = api.MissingNewer
 		} else if last.hasProject {
 			hasNamesake := len(p.byName[x.fullName()]) > 0 || namesakes[x.fullName()] > 1
@@ -243,20 +231,11 @@ func (p *missingPlanner) judgeUnknown(unknown []*subject) {
 	for _, x := range p.subjects {
 		for _, v := range p.mounted(x) {
 			p.users[v] = append(p.users[v], x)
-			if x.Cause == api.MissingLost && v.Cause == api.MissingUncertain && v.evidence().backup == x.evidence().backup {
+			if x.Cause == api.MissingLost && v.Cause == api.MissingUncertain && v.defaultVersion().backup == x.defaultVersion().backup {
 				v.Cause = api.MissingLost // it has shared the fate of its instance
 			}
 		}
 	}
-}
-
-// evidence returns the version that shows when a subject last existed; the zero value if it has none. A defect can make the time of a
-// backup meaningless.
-func (x *subject) evidence() version {
-	if v, ok := x.defaultVersion(); ok || len(x.versions) == 0 {
-		return v
-	}
-	return x.latest()
 }
 
 // volumeFor returns the volume that an ID means for an instance, preferably in its project; nil if there is none.
@@ -273,7 +252,7 @@ func (p *missingPlanner) volumeFor(x *subject, id string) (found *subject) {
 func (p *missingPlanner) mounted(x *subject) (volumes []*subject) {
 	ids := x.volumes
 	if x.instance == nil && !x.isVolume() {
-		ids = collect.Map(x.evidence().backup.Volumes, func(v api.BackupSubject) string { return v.SubjectID })
+		ids = collect.Map(x.defaultVersion().backup.Volumes, func(v api.BackupSubject) string { return v.SubjectID })
 	}
 	for _, id := range ids {
 		if v := p.volumeFor(x, id); v != nil && (v.Cause != "" || v.member != "") {
@@ -288,14 +267,14 @@ func (p *missingPlanner) checkName(x *subject) {
 	if x.HasRecord() || x.Cause == api.MissingUncertain || len(x.versions) == 0 {
 		return
 	}
+	v := x.defaultVersion()
 	for _, other := range p.byName[x.fullName()] {
 		switch {
 		case other == x, other.Cause == api.MissingUncertain:
 		case x.Cause == api.MissingNewer && other.Cause == api.MissingNoData && !p.haveOtherUsers(x, other):
 			refuseRecreated(other, x)
 		case x.isVolume(): // the restore gives it another name if its member has that one
-		case other.HasRecord() || len(other.versions) > 0 && other.evidence().backup.CreatedAt.After(x.evidence().backup.CreatedAt):
-			v := x.evidence()
+		case other.HasRecord() || len(other.versions) > 0 && other.defaultVersion().backup.CreatedAt.After(v.backup.CreatedAt):
 			x.refuse(fmt.Sprintf(`rename that one and repeat the command; or run "incus backup restore %s %.8s --as NAME", and then %s`,
 				argumentOf(x.Project, v.subject), v.backup.ID, dismissHint(x)), "is not restored, because another instance has its name")
 		}
@@ -313,7 +292,7 @@ func (p *missingPlanner) haveOtherUsers(a, b *subject) bool {
 
 // refuseRecreated refuses a record without data, and the subject that took its name after the backup of the cluster state.
 func refuseRecreated(record, newer *subject) {
-	name, id := argumentOf(record.Project, record.BackupSubject), newer.evidence().backup.ID
+	name, id := argumentOf(record.Project, record.BackupSubject), newer.defaultVersion().backup.ID
 	hint := fmt.Sprintf(`to get the newer instance, run "incus delete %s", which deletes no backup, and repeat this command; `+
 		`for the earlier one, run "incus backup restore %[1]s"`, name)
 	if record.isVolume() {
@@ -330,24 +309,23 @@ func dismissHint(x *subject) string {
 
 // chooseBackup sets the restore of a missing subject, or its problem. The volumes of an instance must have been decided.
 func (p *missingPlanner) chooseBackup(x *subject) {
-	from, hasDefault := x.defaultVersion()
+	from := x.defaultVersion()
 	_, hasProject := p.defaultPools[x.Project]
 	unreadable := p.unreadableFor(x)
 	switch {
 	case x.Problem != "":
 	case x.Cause == api.MissingUncertain:
 		x.refuse(fmt.Sprintf(`if it was lost, run "incus backup restore %s %.8s"; otherwise %s, or dismiss all with --all`,
-			argumentOf(x.Project, x.BackupSubject), x.evidence().backup.ID, dismissHint(x)),
+			argumentOf(x.Project, x.BackupSubject), from.backup.ID, dismissHint(x)),
 			"was either deleted, or lost when an earlier release removed the member %s", x.Location)
 	case unreadable != "":
 		x.refuse("to use the backups in another repository, add --repo NAME",
 			"is not restored, because the repository %q, which may have its latest backup, cannot be read", unreadable)
 	case len(x.versions) == 0:
 		refuseUnsaved(x)
-	case !hasDefault:
-		latest := x.latest().backup
-		x.refuse(fmt.Sprintf(`to use it anyway, run "incus backup restore %s %.8s"`, argumentOf(x.Project, x.BackupSubject), latest.ID),
-			"has no usable backup; the latest one is %s", latest.Defect)
+	case from.backup.Defect != "":
+		x.refuse(fmt.Sprintf(`to use it anyway, run "incus backup restore %s %.8s"`,
+			argumentOf(x.Project, x.BackupSubject), from.backup.ID), "has no usable backup; the latest one is %s", from.backup.Defect)
 	case !hasProject:
 		x.refuse(fmt.Sprintf("run incus project create %s, set up its profiles, and repeat this command", x.Project),
 			"is not restored, because its project is newer than the backup of the cluster state")
@@ -401,7 +379,7 @@ func (p *missingPlanner) planRestore(x *subject, from version) {
 		r.Post.Pool = x.Pool
 	}
 	var warnings []string
-	if later := x.latest().backup; later != from.backup && later.Defect != "" {
+	if later := x.versions[len(x.versions)-1].backup; later != from.backup && later.Defect != "" {
 		warnings = append(warnings, fmt.Sprintf("the later backup %.8s of the %s is %s, and is not used", later.ID, x, later.Defect))
 	} else if x.lastBackup.Sub(from.backup.CreatedAt) > time.Second {
 		const format = "the cluster has recorded a later backup of the %s, from %s, which is in another repository or is missing"

@@ -172,6 +172,23 @@ func TestRestoreFromTheOriginWarnsOfAMissingLaterBackup(t *testing.T) {
 	requireFailure(t, s, "has recorded a later backup", "backup", "restore", "web")
 }
 
+func TestRestoreFallsBackToTheOriginAndWarnsOfTheDefect(t *testing.T) {
+	s := withBackup(t)
+	web := api.BackupSubject{SubjectID: "s", Name: "web"}
+	s.Reply("GET /1.0/backup-status", []api.BackupStatus{{BackupSubject: web, Origins: []string{"o"}}})
+	day := func(n int) time.Time { return time.Date(2026, 1, n, 0, 0, 0, 0, time.UTC) }
+	s.Reply("GET "+backups, []api.OffsiteBackup{
+		{ID: "aa", BackupSubject: api.BackupSubject{SubjectID: "o", Name: "staging"}, CreatedAt: day(1), DefaultFor: []string{"o"}},
+		{ID: "bb", BackupSubject: api.BackupSubject{SubjectID: "other", Name: "web"}, CreatedAt: day(2), DefaultFor: []string{"other"}},
+		{ID: "cc", BackupSubject: web, CreatedAt: day(3), Defect: api.BackupTruncated},
+	})
+	s.System.StdinIsTerminal = true
+	requireFailure(t, s, "the later backup cc of 2026/01/03 00:00 UTC is truncated", "backup", "restore", "web")
+	if !strings.Contains(s.Stdout.String(), "by the backup aa ") {
+		t.Errorf("question: %s", &s.Stdout)
+	}
+}
+
 func TestRestoreAsksOnATerminal(t *testing.T) {
 	s := withBackup(t)
 	s.Reply("GET /1.0/backup-status", []api.BackupStatus{

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
+	"incusd/internal/shared/backupchoice"
 )
 
 // A catalog has the backups in some repositories, and the instances and volumes that exist.
@@ -127,6 +128,10 @@ type version struct {
 	subject api.BackupSubject
 }
 
+func (v version) Backup() *api.OffsiteBackup { return &v.backup }
+
+func (v version) SubjectID() string { return v.subject.SubjectID }
+
 // isIncluded reports whether the subject is a volume in the backup of an instance.
 func (v version) isIncluded() bool { return v.subject.SubjectID != v.backup.SubjectID }
 
@@ -176,17 +181,14 @@ func (cat *catalog) resolve(wanted api.BackupSubject, member, id string) (*api.B
 	if existing != nil && isElsewhere(*existing) {
 		existing = nil
 	}
-	if id == "" {
-		history = prefer(history, func(v version) bool { return !isElsewhere(statusOf(cat.statuses, v.subject)) })
+	local := filter(history, func(v version) bool { return !isElsewhere(statusOf(cat.statuses, v.subject)) })
+	if id == "" && len(local) > 0 {
+		history = local
 	}
 	return existing, history, nil
 }
 
-// isDefault reports whether the server has chosen the version as the default of its subject in its repository.
-func (v version) isDefault() bool { return slices.Contains(v.backup.DefaultFor, v.subject.SubjectID) }
-
-// choose returns the version in the backup whose ID begins with prefix. Without a prefix it returns the default version of existing,
-// which may be nil; else that of the subject with this cluster's newest backup; else that of the subject with the newest backup.
+// choose returns the version in the backup whose ID begins with prefix, or without a prefix the default version. existing may be nil.
 func choose(history []version, wanted api.BackupSubject, existing *api.BackupStatus, prefix string) (version, error) {
 	history = filter(history, func(v version) bool { return strings.HasPrefix(v.backup.ID, prefix) })
 	switch {
@@ -198,37 +200,26 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 	case prefix != "" && history[0].backup.ID != history[len(history)-1].backup.ID:
 		return version{}, errAmbiguousID(prefix)
 	}
-	history = prefer(history, func(v version) bool { return existing != nil && isOwn(*existing, v.subject) })
-	history = prefer(history, func(v version) bool { return !v.backup.Foreign })
-	history = prefer(history, func(v version) bool { return existing != nil && existing.SubjectID == v.subject.SubjectID })
-	dated := prefer(history, func(v version) bool { return v.backup.Defect != api.BackupInFuture })
-	subjectID := dated[len(dated)-1].subject.SubjectID
-	history = filter(history, func(v version) bool { return v.subject.SubjectID == subjectID })
-	history = prefer(history, version.isDefault) // a server of release 0.4.0 marks neither defaults nor defects
-	// An old cluster that has returned still writes to a repository that this cluster has not claimed.
-	history = prefer(history, func(v version) bool { return !v.backup.Predecessor })
-	latest := history[len(history)-1]
-	if prefix == "" && latest.backup.Defect != "" {
+	var lineage []string
+	if existing != nil {
+		lineage = append([]string{existing.SubjectID}, existing.Origins...)
+	}
+	chosen := backupchoice.Default(history, lineage)
+	if prefix == "" && chosen.backup.Defect != "" {
 		return version{}, api.Errorf(api.Conflict, "The %s has no usable backup; the latest one is %s",
-			describe("", wanted), printable(latest.backup.Defect)).
-			WithHint("to use it anyway, give its ID, %s; see incus backup list", shortID(latest.backup))
+			describe("", wanted), printable(chosen.backup.Defect)).
+			WithHint("to use it anyway, give its ID, %s; see incus backup list", shortID(chosen.backup))
 	}
-	return latest, nil
+	return chosen, nil
 }
 
-// prefer returns the versions that meet a condition, or all if none does.
-func prefer(versions []version, isPreferred func(version) bool) []version {
-	if preferred := filter(versions, isPreferred); len(preferred) > 0 {
-		return preferred
+// warnOfLater warns if the default version of a subject is not the latest one of that subject, or of existing, which may be nil.
+func (cat *catalog) warnOfLater(a *cli.App, existing *api.BackupStatus, chosen version) {
+	isWanted := func(s api.BackupSubject) bool {
+		return s.SubjectID == chosen.subject.SubjectID || existing != nil && isOwn(*existing, s)
 	}
-	return versions
-}
-
-// warnOfLater warns if the default version of a subject is not its latest one.
-func (cat *catalog) warnOfLater(a *cli.App, chosen version) {
 	for _, b := range slices.Backward(cat.backups) {
-		hasSubject := slices.ContainsFunc(contents(b), func(s api.BackupSubject) bool { return s.SubjectID == chosen.subject.SubjectID })
-		if hasSubject && b.Defect != "" && b.CreatedAt.After(chosen.backup.CreatedAt) {
+		if b.Defect != "" && b.CreatedAt.After(chosen.backup.CreatedAt) && slices.ContainsFunc(contents(b), isWanted) {
 			a.Warnf("the later %s is %s, and is not used", describeBackup(a, b), printable(b.Defect))
 			return
 		}

@@ -78,7 +78,7 @@ func (f *fileFlags) find(ctx context.Context, a *cli.App, arg string) (backupPat
 		return backupPath{}, err
 	}
 	if id == "" {
-		cat.warnOfLater(a, from)
+		cat.warnOfLater(a, existing, from)
 		a.Noticef("Reading %s", describeBackup(a, from.backup))
 	}
 	at := client.BackupPath{Repository: from.backup.Repository, ID: from.backup.ID, VolumeID: from.volumeID(), Path: file}

@@ -109,7 +109,7 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 		return err
 	}
 	if id == "" {
-		cat.warnOfLater(a, from)
+		cat.warnOfLater(a, existing, from)
 	}
 	latest := history[len(history)-1]
 	isSame := latest.subject.SubjectID == from.subject.SubjectID || existing != nil && isOwn(*existing, latest.subject)
@@ -139,7 +139,7 @@ func (f *restoreFlags) restoreNamed(ctx context.Context, a *cli.App, c *client.C
 		post.Pool = wanted.Pool
 	}
 	if post.Replace && from.backup.Foreign && id == "" { // that cluster may still run its own instance or volume
-		return api.Errorf(api.Conflict, "Only another cluster has backups under the name of the %s",
+		return api.Errorf(api.Conflict, "Only another cluster has usable backups under the name of the %s",
 			describe(existing.Project, existing.BackupSubject)).
 			WithHint("to replace its data by the latest one, add the ID %s; or restore a copy with --as NAME", shortID(from.backup))
 	}

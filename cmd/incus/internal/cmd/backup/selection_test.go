@@ -88,25 +88,6 @@ func TestNameMeansTheServersDefaultAndNeverANamesakeInPlaceOfADefect(t *testing.
 	}
 }
 
-func TestOwnBackupPrecedesALaterOneOfTheOrigin(t *testing.T) {
-	existing, web := record("s:web", false), api.BackupSubject{Name: "web"}
-	existing.Origins = []string{"o"}
-	cat := &catalog{statuses: []api.BackupStatus{existing}, backups: []api.OffsiteBackup{taken(1, "s:web"), taken(2, "o:web")}}
-	if got, err := choose(cat.history(web), web, &existing, ""); got.backup.ID != "01" {
-		t.Errorf("the name means %q: %v", got.backup.ID, err)
-	}
-}
-
-func TestOwnBackupPrecedesALaterOneOfTheOldClusterInAnotherRepository(t *testing.T) {
-	own, stale := taken(1, "w:web"), taken(2, "w:web")
-	own.DefaultFor, stale.DefaultFor = []string{"w"}, []string{"w"}
-	stale.Repository, stale.Predecessor = "onsite", true
-	cat, web := &catalog{backups: []api.OffsiteBackup{own, stale}}, api.BackupSubject{Name: "web"}
-	if got, err := choose(cat.history(web), web, nil, ""); got.backup.ID != own.ID {
-		t.Errorf("the name means %q: %v", got.backup.ID, err)
-	}
-}
-
 func TestDeletionByNameSparesTheBackupsOfAnotherVolume(t *testing.T) {
 	cat := &catalog{backups: []api.OffsiteBackup{taken(1, "a:p/data"), taken(2, "b:p/data")}}
 	first, restored := record("a:p/data", false), record("c:p/data-m2", false)
