@@ -46,7 +46,7 @@ type CommitNotice struct {
 	Index, EntryTerm uint64
 	// Silent says for how long each silent member has not answered the leader, by member ID; see silence.
 	Silent map[string]time.Duration
-	// RoundTrip is the leader's Store.RoundTrip. The reply to a proposal lacks it, as do the notices of older builds.
+	// RoundTrip is the leader's Store.RoundTrip. The reply to a proposal lacks it.
 	RoundTrip time.Duration
 	// DiskFull says that the leader's disk is full. Only the reply to a read has it.
 	DiskFull bool

@@ -87,7 +87,7 @@ func (w *recentTimes) latest(n int) []time.Duration {
 }
 
 // VoterDistances has another member measure its distances to the other voters, and returns those of the voters that have
-// answered. They rest on few samples, so they may be too long. It blocks for Timing.Call at most. Releases before 0.5.0 fail.
+// answered. They rest on few samples, so they may be too long. It blocks for Timing.Call at most.
 func (s *Store) VoterDistances(ctx context.Context, id string) ([]time.Duration, error) {
 	var reply []time.Duration
 	if err := s.call(ctx, id, "VoterDistances", &struct{}{}, &reply); err != nil {

@@ -123,11 +123,15 @@ func (s *Store) TermAt(index uint64) (uint64, bool) {
 // SendSnapshot sends this leader's newest snapshot to a member. If midway is set, the snapshot is padded, and midway is
 // called after a part of it.
 func (s *Store) SendSnapshot(id string, midway func()) error {
-	return s.SendSnapshotInTerm(id, s.Term(), midway)
+	return s.sendSnapshot(s.transport.NetworkTransport, id, s.Term(), midway)
 }
 
-// SendSnapshotInTerm is SendSnapshot as the leader of term, without the sender's checks.
-func (s *Store) SendSnapshotInTerm(id string, term uint64, midway func()) error {
+// SendSnapshotInTerm sends the newest snapshot as Raft's goroutine of that term would.
+func (s *Store) SendSnapshotInTerm(id string, term uint64) error {
+	return s.sendSnapshot(s.transport, id, term, nil)
+}
+
+func (s *Store) sendSnapshot(via raft.Transport, id string, term uint64, midway func()) error {
 	meta, rc, err := s.disk.snapshots.newest()
 	if err != nil {
 		return err
@@ -144,7 +148,7 @@ func (s *Store) SendSnapshotInTerm(id string, term uint64, midway func()) error 
 		request.LastLogIndex += 100 // so that the member needs it
 		data = io.MultiReader(rc, bytes.NewReader(make([]byte, padding)), callingReader(midway), bytes.NewReader(make([]byte, padding)))
 	}
-	return s.transport.NetworkTransport.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.InstallSnapshotResponse{}, data)
+	return via.InstallSnapshot(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.InstallSnapshotResponse{}, data)
 }
 
 type callingReader func()

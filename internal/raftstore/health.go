@@ -80,7 +80,7 @@ func (s *Store) Health() Health {
 	return h
 }
 
-// HealthOf asks a member for its Health. It blocks for Timing.Call at most. A member of the first build fails.
+// HealthOf asks a member for its Health. It blocks for Timing.Call at most.
 func (s *Store) HealthOf(ctx context.Context, id string) (Health, error) {
 	if id == s.cfg.ID {
 		return s.Health(), nil
@@ -145,9 +145,6 @@ func (s *Store) Contacts(ctx context.Context) Contacts {
 	if leader := s.Leader(); leader != "" && leader != s.cfg.ID {
 		var reply Contacts
 		if err := s.call(ctx, leader, "Contacts", &struct{}{}, &reply); err == nil && reply.Leads {
-			if reply.Build == "" {
-				s.askBuilds(ctx, &reply)
-			}
 			return reply
 		}
 	}

@@ -23,24 +23,21 @@ func (s *Store) admitSnapshot(rpc *raft.RPC, req *raft.InstallSnapshotRequest) b
 	rpc.Reader = &watchedReader{Reader: rpc.Reader, timeout: snapshotSilenceFactor * s.cfg.Timing.Call, abort: func() {
 		s.conns.closeIf(func(peer string) bool { return peer == string(req.ID) })
 	}}
-	if req.LastLogTerm > req.Term {
-		return s.discardSnapshot(*rpc, nil, errLaterTerm)
-	}
 	// Raft answers a heartbeat only after it has finished the previous call, which may have extended the log.
 	err := s.transport.inject(s.ctx, CommitNotice{Leader: string(req.ID), Term: req.Term})
 	if err != nil || req.Term != s.raft.CurrentTerm() || !s.hasEntryOf(req) {
 		return true
 	}
-	return s.discardSnapshot(*rpc, &raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: req.Term, Success: true}, nil)
+	s.discardSnapshot(*rpc, req.Term)
+	return false
 }
 
-// discardSnapshot answers rpc in Raft's place, and returns false. The next call on the connection follows the snapshot's bytes.
-func (s *Store) discardSnapshot(rpc raft.RPC, response any, refusal error) bool {
+// discardSnapshot reports success in Raft's place. The next call on the connection follows the snapshot's bytes.
+func (s *Store) discardSnapshot(rpc raft.RPC, term uint64) {
 	s.spawn(func() { // heartbeats and votes must not wait for a narrow link
 		_, err := io.Copy(io.Discard, rpc.Reader)
-		rpc.Respond(response, errors.Join(refusal, err))
+		rpc.Respond(&raft.InstallSnapshotResponse{RPCHeader: rpcHeader(s.cfg.ID), Term: term, Success: true}, err)
 	})
-	return false
 }
 
 // hasEntryOf reports whether this member already has the last entry of the current leader's snapshot. The request was then

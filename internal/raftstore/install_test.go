@@ -138,7 +138,7 @@ func TestSnapshotOfALaterTermThanItsSenderDoesNotDamageTheStore(t *testing.T) {
 		successor.kill()
 		c.net.Block(away.host, deposed.host)
 		must(t, away.open(false, false))
-		if deposed.store.SendSnapshotInTerm(away.id, term, nil) == nil {
+		if deposed.store.SendSnapshotInTerm(away.id, term) == nil {
 			t.Error("it was accepted")
 		}
 		away.close()

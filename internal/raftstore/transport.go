@@ -122,9 +122,6 @@ func (t *transport) admit(rpc *raft.RPC) bool {
 }
 
 func (s *Store) admitAppend(req *raft.AppendEntriesRequest) error {
-	if n := len(req.Entries); n > 0 && req.Entries[n-1].Term > req.Term {
-		return errLaterTerm
-	}
 	if err := s.checkEntries(req); err != nil {
 		return err
 	}
@@ -200,7 +197,8 @@ func (t *transport) exchange(id string, args *raft.AppendEntriesRequest, resp *r
 }
 
 // maySend fails unless this member still leads in the term of a request that Raft has built. The goroutines of a term outlive it
-// by one request, which they fill from the log and the snapshots of a later term.
+// by one request, which they fill from the log and the snapshots of a later term. A receiver whose data are of a later term than
+// its own seems to have lost its votes, and does not start again.
 func (t *transport) maySend(term uint64) error {
 	switch {
 	case !t.store.leads(term):
@@ -210,10 +208,6 @@ func (t *transport) maySend(term uint64) error {
 	}
 	return nil
 }
-
-// errLaterTerm refuses a request that maySend withholds, from a member of an older release. A member whose data are of a later
-// term than its own seems to have lost its votes, and does not start again.
-var errLaterTerm = errors.New("the request has data of a later term than its own")
 
 // limitRequest bounds the size of a request, and its commit index by durable, the last index on the leader's disk. It
 // also bounds the commit index by the last entry sent: Raft commits up to the end of the follower's log, which may
@@ -233,8 +227,7 @@ func (t *transport) withEntryBefore(id string, args *raft.AppendEntriesRequest) 
 	matched := t.contact(id).match > 0
 	t.mu.Unlock()
 	var before raft.Log
-	if matched || args.PrevLogEntry == 0 || !t.store.fsm.state.View().Has(state.FeatureLogComparison) ||
-		t.store.ahead.GetLog(args.PrevLogEntry, &before) != nil {
+	if matched || args.PrevLogEntry == 0 || t.store.ahead.GetLog(args.PrevLogEntry, &before) != nil {
 		return args
 	}
 	more := *args

@@ -26,7 +26,6 @@ const (
 	FeatureImageStore       Feature = 2 // images and their aliases
 	FeatureInstances        Feature = 2
 	FeatureJoinRequestor    Feature = 2 // MemberActivate.By
-	FeatureLogComparison    Feature = 2 // a follower compares the entry that precedes a new leader's first ones
 	FeatureMaintenanceModes Feature = 2 // an evacuation has a mode, and can be repeated
 	FeatureNetworkChecks    Feature = 2 // conflicts between networks are rejected
 	FeaturePoolMarkers      Feature = 2 // a successor inherits the markers of its predecessor's pools
