@@ -270,7 +270,6 @@ var mayCall = map[string]Callers{
 	"POST /internal/cluster/digest":                 Member,
 	"GET /internal/cluster/write-check":             Member,
 	"GET /internal/cluster/leases":                  Member,
-	"GET /internal/instances/files/{id}":            Member,
 	"POST /internal/instances/copy/{id}":            Member,
 	"POST /internal/volumes/copy/{id}":              Member,
 	"GET /internal/networks/subnet-check":           Member,

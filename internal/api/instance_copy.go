@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
@@ -121,37 +119,4 @@ func (s *Server) instanceSend(c *call, req transferconn.CopyRequest) (reply, err
 	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
 		return s.cfg.Instances.Serve(ctx, conn, c.name("id"), req, true, nil)
 	}), nil
-}
-
-// instanceSendLegacy streams a root volume to a member of an earlier release: GET /internal/instances/files/ID.
-func (s *Server) instanceSendLegacy(c *call) (reply, error) {
-	inconsistent, err := boolean(c, transferconn.InconsistentParam)
-	if err != nil {
-		return reply{}, err
-	}
-	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
-		body := &deadlineWriter{ResponseWriter: w}
-		err := s.cfg.Instances.SendLegacy(r.Context(), c.name("id"), inconsistent, body)
-		switch {
-		case err != nil && !body.begun:
-			s.fail(w, r, err)
-		case err != nil: // the receiver sees the error, or a truncated stream
-			s.cfg.Log.Warn("volume transfer failed", "path", r.URL.Path, "err", err)
-		}
-	}), nil
-}
-
-// deadlineWriter limits how long the receiver may take for each write, but not the time between writes.
-type deadlineWriter struct {
-	http.ResponseWriter
-	begun bool
-}
-
-func (t *deadlineWriter) Write(p []byte) (int, error) {
-	t.begun = true
-	to := http.NewResponseController(t.ResponseWriter)
-	_ = to.SetWriteDeadline(time.Now().Add(transferconn.WriteTimeout)) // some writers in tests have no deadlines
-	n, err := t.ResponseWriter.Write(p)
-	_ = to.SetWriteDeadline(time.Time{})
-	return n, err
 }

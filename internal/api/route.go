@@ -316,7 +316,6 @@ func routeTable() []Route {
 		{"PUT", "/internal/cluster/restore", local, streaming, (*Server).restorePut},
 		serve(getStates, anyMember, (*Server).statesGet),
 		serve(history.Endpoint, anyMember, (*Server).historyPart),
-		{"GET", transferconn.LegacyPath + "{id}", Member, anyMember, (*Server).instanceSendLegacy},
 		{"POST", transferconn.InstancePath + "{id}", Member, anyMember, withBody((*Server).instanceSend)},
 		serve(getSubnetVerdict, anyMember, (*Server).subnetCheckGet),
 		serve(getVolumeStates, anyMember, (*Server).volumeStatesGet),

@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Pack writes the named entries of a directory, recursively, as a tar. Missing entries are skipped. It preserves what
-// Send does, holes included, and equal directories give equal tars. Pack fails if a file is truncated meanwhile.
+// Pack writes the named entries of a directory, recursively, as a tar. Missing entries are skipped. It preserves holes,
+// owners, extended attributes and hard links, and omits device nodes and sockets. Equal directories give equal tars. Pack fails if a
+// file is truncated meanwhile.
 func Pack(ctx context.Context, dir string, entries []string, to io.Writer) error {
 	root, err := os.OpenFile(dir, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -74,7 +75,7 @@ type packer struct {
 
 func (p *packer) sender() *sender {
 	p.buffer = make([]byte, pieceLength)
-	return &sender{ctx: p.ctx, put: func(i item) error { return p.header(i.Head) }, file: p.file, links: map[inode]CompactPath{}}
+	return &sender{ctx: p.ctx, put: p.header, file: p.file, links: map[inode]CompactPath{}}
 }
 
 func (p *packer) header(head *tar.Header) error {

@@ -138,7 +138,7 @@ func copyTo(ctx context.Context, source *os.File, volume string) error {
 		return tree.Add(path.Join(seedPartial, head.Name), link, head, content)
 	}
 	s := &sender{ctx: ctx, links: map[inode]CompactPath{}}
-	s.put = func(i item) error { return add(i.Head, nil) }
+	s.put = func(head *tar.Header) error { return add(head, nil) }
 	s.file = func(file *os.File, head *tar.Header) error { return add(head, io.NewSectionReader(file, 0, head.Size)) }
 	if err := s.top(source); err != nil {
 		return err

@@ -2,9 +2,7 @@ package archive
 
 import (
 	"archive/tar"
-	"bufio"
 	"context"
-	"encoding/gob"
 	"errors"
 	"fmt"
 	"io"
@@ -21,66 +19,27 @@ import (
 )
 
 const (
-	// pieceLength is how many bytes of a file are sent at once.
+	// pieceLength is how many bytes of a file are copied at once.
 	pieceLength = 256 << 10
 	// maxNames is how many names of a directory are in memory at once. Each batch is sorted, so that equal directories
 	// are read in the same order.
 	maxNames = 100_000
 )
 
-// Send writes a directory tree to a stream for Receive: files with their holes, owners, extended attributes and
-// hard links. It omits device nodes and sockets. A read error is also sent to the receiver.
-//
-// A container may run and change its files meanwhile. Then each file is sent as it was at some moment.
-func Send(ctx context.Context, top string, to io.Writer) error {
-	out := bufio.NewWriterSize(to, 64<<10) // small, so that the receiver soon hears of a slow disk
-	s := newSender(ctx, out)
-	err := s.all(top)
-	if err == nil {
-		err = s.send(item{Kind: whole})
-	} else if !errors.As(err, new(lostError)) {
-		_ = s.send(item{Kind: failed, Why: err.Error()}) // err is the more useful error
-	}
-	flushErr := out.Flush()
-	if err != nil {
-		return err
-	}
-	return flushErr
-}
-
+// A sender reads a directory tree, and passes on its entries with their owners, extended attributes and hard links. It omits
+// device nodes and sockets.
 type sender struct {
 	ctx context.Context
-	put func(item) error
-	// file sends a regular file with its header.
-	file   func(*os.File, *tar.Header) error
-	buffer []byte
+	// put takes an entry without content, and file a regular file.
+	put  func(*tar.Header) error
+	file func(*os.File, *tar.Header) error
 	// links has the first name of each file that has several.
 	links map[inode]CompactPath
 	// omit has the top-level entries that are skipped.
 	omit []string
 }
 
-func newSender(ctx context.Context, to io.Writer) *sender {
-	stream := gob.NewEncoder(to)
-	s := &sender{ctx: ctx, put: func(i item) error { return stream.Encode(i) }, links: map[inode]CompactPath{}}
-	s.buffer = make([]byte, pieceLength)
-	s.file = s.content
-	return s
-}
-
 type inode struct{ device, number uint64 }
-
-// A lostError is a failure to write to the receiver.
-type lostError struct{ error }
-
-func (e lostError) Unwrap() error { return e.error }
-
-func (s *sender) send(i item) error {
-	if err := s.put(i); err != nil {
-		return lostError{err}
-	}
-	return nil
-}
 
 func (s *sender) all(top string) error {
 	root, err := os.OpenFile(top, unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
@@ -115,10 +74,10 @@ func (s *sender) top(root *os.File) error {
 	if err != nil {
 		return err
 	}
-	return s.send(item{Kind: entry, Head: &tar.Header{
+	return s.put(&tar.Header{
 		Name: ".", Typeflag: tar.TypeDir, Mode: int64(info.Mode & 0o7777), Uid: int(info.Uid), Gid: int(info.Gid),
 		ModTime: time.Unix(info.Mtim.Unix()), PAXRecords: records,
-	}})
+	})
 }
 
 // directory sends the entries of an open directory. at is its path within the tree.
@@ -217,7 +176,7 @@ func (s *sender) entry(dir *os.File, name, at string) error {
 		}
 	}
 	if head.Typeflag != tar.TypeDir && head.Typeflag != tar.TypeReg {
-		return s.send(item{Kind: entry, Head: head})
+		return s.put(head)
 	}
 	return s.opened(fd, info.Ino, head)
 }
@@ -234,7 +193,7 @@ func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 		if mark := SubvolumeMark(int(opened.Fd()), inode); mark != "" {
 			collect.Put(&head.PAXRecords, attribute+SubvolumeAttribute, mark)
 		}
-		if err := s.send(item{Kind: entry, Head: head}); err != nil {
+		if err := s.put(head); err != nil {
 			return err
 		}
 		return s.directory(opened, at)
@@ -243,40 +202,6 @@ func (s *sender) opened(fd int, inode uint64, head *tar.Header) error {
 		return fmt.Errorf("read %s: %w", at, err)
 	}
 	return err
-}
-
-// content sends a file without its holes.
-func (s *sender) content(file *os.File, head *tar.Header) error {
-	if err := s.send(item{Kind: entry, Head: head}); err != nil {
-		return err
-	}
-	size := head.Size
-	for at := int64(0); at < size; {
-		if err := s.ctx.Err(); err != nil {
-			return err
-		}
-		data, err := nextExtent(file, at, size)
-		if err != nil {
-			return err
-		}
-		for at = data.start; at < data.end; {
-			n, err := file.ReadAt(s.buffer[:min(int64(len(s.buffer)), data.end-at)], at)
-			if n > 0 {
-				if err := s.send(item{Kind: piece, At: at, Data: s.buffer[:n]}); err != nil {
-					return err
-				}
-				at += int64(n)
-			}
-			if errors.Is(err, io.EOF) {
-				size = at // it is shorter by now
-				break
-			}
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return s.send(item{Kind: length, At: size})
 }
 
 func readLink(fd int) (string, error) {

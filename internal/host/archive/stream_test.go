@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
@@ -119,55 +118,30 @@ func filled(t *testing.T) string {
 }
 
 //test:norace
-func TestFilesArriveAsTheyWere(t *testing.T) {
-	from, to := filled(t), t.TempDir()
+func TestTarOmitsHolesDevicesAndAnEmptyLostAndFound(t *testing.T) {
+	from := filled(t)
 	// Nothing of these has a meaning elsewhere.
 	must(t, os.Mkdir(filepath.Join(from, "lost+found"), 0o700))
-	before := describe(t, from)
-	delete(before, "lost+found")
-	must(t, unix.Mknod(filepath.Join(from, "rootfs/null"), unix.S_IFCHR, int(unix.Mkdev(1, 3))), os.Chtimes(filepath.Join(from, "rootfs"), time.Time{}, time.Unix(1_700_000_000, 123)))
-	var sent bytes.Buffer
-	must(t, Send(t.Context(), from, &sent))
-	if sent.Len() > 2<<20 {
-		t.Errorf("%d bytes were sent, so holes were, too", sent.Len())
+	must(t, unix.Mknod(filepath.Join(from, "rootfs/null"), unix.S_IFCHR, int(unix.Mkdev(1, 3))))
+	var out bytes.Buffer
+	must(t, PackAs(t.Context(), from, "top", nil, &out))
+	if out.Len() > 2<<20 {
+		t.Errorf("the tar has %d bytes, so it includes holes", out.Len())
 	}
-	must(t, Receive(t.Context(), &sent, to))
-	if diff := cmp.Diff(before, describe(t, to)); diff != "" {
-		t.Errorf("-before +after:\n%s", diff)
-	}
-}
-
-func TestStreamThatIsCutOffNeverCountsAsWhole(t *testing.T) {
-	var sent bytes.Buffer
-	must(t, Send(t.Context(), filled(t), &sent))
-	step := max(sent.Len()/40, 1)
-	for n := 0; n < sent.Len(); n += step {
-		if err := Receive(t.Context(), bytes.NewReader(sent.Bytes()[:n]), t.TempDir()); err == nil {
-			t.Errorf("%d of %d bytes were taken for the whole", n, sent.Len())
+	found := describe(t, unpacked(t, out.Bytes()))
+	for name, want := range map[string]bool{"top/lost+found": false, "top/rootfs/null": false, "top/rootfs/deleted": true} {
+		if _, has := found[name]; has != want {
+			t.Errorf("%s is in the tar: %t", name, has)
 		}
-	}
-	if err := Receive(t.Context(), bytes.NewReader(sent.Bytes()[:sent.Len()-1]), t.TempDir()); err == nil || !strings.Contains(err.Error(), "interrupted") {
-		t.Errorf("without the last byte: %v", err)
-	}
-}
-
-func TestReceiverIsToldWhatCouldNotBeRead(t *testing.T) {
-	var sent bytes.Buffer
-	err := Send(t.Context(), filepath.Join(t.TempDir(), "gone"), &sent)
-	if err == nil {
-		t.Fatal("it sends a directory that is not there")
-	}
-	if told := Receive(t.Context(), &sent, t.TempDir()); told == nil || told.Error() != err.Error() {
-		t.Errorf("it is told %v", told)
 	}
 }
 
 func TestPackingAndUnpackingAllowTheSameDepth(t *testing.T) {
 	dir := t.TempDir()
 	deepest := strings.Repeat("d/", MaxDepth-2) + "d"
-	must(t, os.MkdirAll(dir+"/"+deepest, 0o755), Send(t.Context(), dir, io.Discard), os.Mkdir(dir+"/"+deepest+"/e", 0o755))
-	if err := Send(t.Context(), dir, io.Discard); !errors.Is(err, api.TooLarge) || !strings.Contains(err.Error(), `"d/d/d/`) {
-		t.Errorf("one more level is sent: %v", err)
+	must(t, os.MkdirAll(dir+"/"+deepest, 0o755), PackAs(t.Context(), dir, "", nil, io.Discard), os.Mkdir(dir+"/"+deepest+"/e", 0o755))
+	if err := PackAs(t.Context(), dir, "", nil, io.Discard); !errors.Is(err, api.TooLarge) || !strings.Contains(err.Error(), `"d/d/d/`) {
+		t.Errorf("one more level is packed: %v", err)
 	}
 
 	tree, err := OpenTree(t.TempDir())
@@ -205,28 +179,10 @@ func TestNoRaceLeadsTheSenderOutOfItsDirectory(t *testing.T) {
 	}()
 	for range 500 {
 		var sent bytes.Buffer
-		if err := Send(t.Context(), dir, &sent); err != nil || bytes.Contains(sent.Bytes(), []byte("secret")) {
+		if err := PackAs(t.Context(), dir, "", nil, &sent); err != nil || bytes.Contains(sent.Bytes(), []byte("secret")) {
 			t.Fatalf("it sends %q, %v", sent.Bytes(), err)
 		}
 	}
 	close(done)
 	<-ended
 }
-
-func TestHostileSenderStaysInTheDirectory(t *testing.T) {
-	for _, name := range []string{"../x", "/x", "a/../../x"} {
-		var sent bytes.Buffer
-		s := newSender(t.Context(), &sent)
-		must(t, s.send(item{Kind: entry, Head: &tar.Header{Typeflag: tar.TypeDir, Name: name}}), s.send(item{Kind: whole}))
-		if err := Receive(t.Context(), &sent, t.TempDir()); err == nil {
-			t.Errorf("%s is taken", name)
-		}
-	}
-	if err := Receive(t.Context(), io.LimitReader(zeros{}, 1<<20), t.TempDir()); err == nil {
-		t.Error("zeros are taken for files")
-	}
-}
-
-type zeros struct{}
-
-func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }

@@ -20,8 +20,7 @@ func Walk(ctx context.Context, rootfs, dir string, visit func(*tar.Header) error
 		return err
 	}
 	defer source.Close()
-	s := &sender{ctx: ctx, links: map[inode]CompactPath{}}
-	s.put = func(i item) error { return visit(i.Head) }
+	s := &sender{ctx: ctx, put: visit, links: map[inode]CompactPath{}}
 	s.file = func(_ *os.File, head *tar.Header) error { return visit(head) }
 	if err := s.top(source); err != nil {
 		return err

@@ -10,7 +10,6 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/durable/reserve"
-	"incusd/internal/host/archive"
 )
 
 const (
@@ -143,10 +142,12 @@ func writeImage(ctx context.Context, path string, size int64, image io.Reader) (
 	return file.Sync()
 }
 
+var errInterrupted = errors.New("the file stream was interrupted")
+
 // truncated reports the end of a stream, where more was expected, as such.
 func truncated(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return archive.ErrInterrupted
+		return errInterrupted
 	}
 	return err
 }

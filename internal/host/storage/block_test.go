@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
-	"incusd/internal/host/archive"
 )
 
 func blockVolume(name, size string) Volume {
@@ -53,7 +52,7 @@ func TestConformanceBlockVolumesAreSnapshottedAndCopied(t *testing.T) {
 		ctx, other := t.Context(), otherPool(t, m)
 		v, one, two := blockVolume("v", ""), diskImage("one"), diskImage("two")
 		requireError(t, m.CreateBlockVolume(ctx, p, blockVolume("v", "1MiB"), 5<<20, nil), api.ConfigInvalid, "the disk image has")
-		if err := m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one[1:])); !errors.Is(err, archive.ErrInterrupted) {
+		if err := m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one[1:])); !errors.Is(err, errInterrupted) {
 			t.Errorf("a truncated image: %v", err)
 		}
 		must(t, m.CreateBlockVolume(ctx, p, v, 4<<20, bytes.NewReader(one)))

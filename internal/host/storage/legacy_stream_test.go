@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"slices"
@@ -9,48 +8,46 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/host/archive"
 )
 
-func TestConformanceSendExcludesChangesAfterRelease(t *testing.T) {
+// expectRootfs returns a function for ReadVolume that checks the names and an owner in a root volume.
+func expectRootfs(t *testing.T, want string) func(dir string) error {
+	return func(dir string) error {
+		if got := names(t, filepath.Join(dir, "rootfs")); got != want {
+			t.Errorf("the volume has %q, want %q", got, want)
+		}
+		requireOwner(t, filepath.Join(dir, "rootfs", "bin", "su"), 7, 8, 0o4755)
+		return nil
+	}
+}
+
+func TestConformanceReadExcludesChangesAfterRelease(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
-		one, two := container("1"), container("2")
-		var sent bytes.Buffer
-		requireError(t, m.SendVolume(t.Context(), p, one, &sent, func() {}), api.NotFound, "aren't in the storage pool")
+		one := container("1")
+		requireError(t, m.ReadVolume(t.Context(), p, one, nil, nil), api.NotFound, "aren't in the storage pool")
 		must(t, m.CreateVolume(t.Context(), p, one, (&testImage{}).unpack))
 		rootfs := filepath.Join(mountPath(t, m, p, one), "rootfs")
 		write(t, filepath.Join(rootfs, "mine"))
 		before := remainingVolumes(t, m, p)
-		sent.Reset()
 		free := false
-		must(t, m.SendVolume(t.Context(), p, one, &sent, func() {
+		must(t, m.ReadVolume(t.Context(), p, one, func() {
 			free = true
 			write(t, filepath.Join(rootfs, "later"))
 			if images, err := m.Images(t.Context(), p); err != nil || strings.Join(images, " ") != fingerprint {
-				t.Errorf("while it is sent, the pool has the images %v, %v", images, err)
+				t.Errorf("while it is read, the pool has the images %v, %v", images, err)
 			}
-		}))
+		}, expectRootfs(t, "bin mine")))
 		if free != m.AtomicSnapshots(p) {
 			t.Errorf("released: %v", free)
 		}
 		if after := remainingVolumes(t, m, p); len(after) != len(before) {
 			t.Errorf("there were %v, and are %v", before, after)
 		}
-		whole := bytes.Clone(sent.Bytes())
-		must(t, m.ReceiveVolume(t.Context(), p, two, &sent))
-		if got := names(t, filepath.Join(mountPath(t, m, p, two), "rootfs")); got != "bin mine" {
-			t.Errorf("the copy has %s", got)
-		}
-		requireOwner(t, filepath.Join(mountPath(t, m, p, two), "rootfs", "bin", "su"), 7, 8, 0o4755)
-
-		if err := m.ReceiveVolume(t.Context(), p, container("3"), bytes.NewReader(whole[:len(whole)-1])); err == nil {
-			t.Error("a truncated stream was accepted")
-		}
-		_, err := m.MountVolume(t.Context(), p, container("3"))
-		requireError(t, err, api.NotFound, "aren't in the storage pool")
 	})
 }
 
-func TestSendFailsIfTheVolumeIsDeletedMeanwhile(t *testing.T) {
+func TestPackingFailsIfTheVolumeIsDeletedMeanwhile(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		if p.Driver != "dir" {
 			return
@@ -58,8 +55,9 @@ func TestSendFailsIfTheVolumeIsDeletedMeanwhile(t *testing.T) {
 		must(t, m.CreateVolume(t.Context(), p, container("1"), (&testImage{}).unpack))
 		at := mountPath(t, m, p, container("1"))
 		once := deleting(func() { must(t, os.Rename(at, at+stagingSuffix)) })
-		if err := m.SendVolume(t.Context(), p, container("1"), &once, nil); err == nil {
-			t.Error("they are sent as if nothing was missing")
+		pack := func(dir string) error { return archive.PackAs(t.Context(), dir, "", nil, &once) }
+		if err := m.ReadVolume(t.Context(), p, container("1"), nil, pack); err == nil {
+			t.Error("the files are packed as if nothing was missing")
 		}
 	})
 }
@@ -90,12 +88,9 @@ func TestConformanceMountingAPoolDeletesOnlyAbandonedSnapshots(t *testing.T) {
 		if images, err := m.Images(ctx, p); err != nil || !slices.Equal(images, []string{fingerprint}) {
 			t.Errorf("images: %v, %v", images, err)
 		}
-		var stream bytes.Buffer
-		must(t, m.SendVolume(ctx, p, v, &stream, func() { must(t, m.MountPool(ctx, p)) }))
+		must(t, m.ReadVolume(ctx, p, v, func() { must(t, m.MountPool(ctx, p)) }, expectRootfs(t, "bin")))
 		if after := remainingVolumes(t, m, p); !slices.Equal(after, before) {
 			t.Errorf("volumes: %v, want %v", after, before)
 		}
-		must(t, m.ReceiveVolume(ctx, p, container("2"), &stream))
-		requireOwner(t, filepath.Join(mountPath(t, m, p, container("2")), "rootfs", "bin", "su"), 7, 8, 0o4755)
 	})
 }

@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"testing"
@@ -64,7 +63,7 @@ func TestConformanceEveryOperationWorksOnEveryKind(t *testing.T) {
 
 func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) Volume) {
 	ctx := t.Context()
-	source, clone, received, renamed := volume("source"), volume("a-clone"), volume("received"), volume("renamed")
+	source, clone, resized, renamed := volume("source"), volume("a-clone"), volume("resized"), volume("renamed")
 	requireFiles := func(v Volume, want string) {
 		t.Helper()
 		rootfs := filepath.Join(mountPath(t, m, p, v), "rootfs")
@@ -87,13 +86,13 @@ func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) 
 	write(t, filepath.Join(mountPath(t, m, p, source), "rootfs", "early"))
 	requireSize(source, 64<<20)
 
-	var stream bytes.Buffer
 	released := false
 	must(t, m.CloneVolume(ctx, p, source, clone))
-	must(t, m.SendVolume(ctx, p, source, &stream, func() {
+	must(t, m.CloneVolume(ctx, p, source, resized))
+	must(t, m.ReadVolume(ctx, p, source, func() {
 		released = true
 		write(t, filepath.Join(mountPath(t, m, p, source), "rootfs", "late"))
-	}))
+	}, expectRootfs(t, "bin early")))
 	if released != m.AtomicSnapshots(p) {
 		t.Errorf("released: %v", released)
 	}
@@ -101,23 +100,15 @@ func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) 
 	requireFiles(clone, "bin early")
 	requireSize(clone, 64<<20)
 
-	if err := m.ReceiveVolume(ctx, p, received, bytes.NewReader(stream.Bytes()[:stream.Len()-1])); err == nil {
-		t.Error("a truncated stream was accepted")
-	}
-	_, err := m.MountVolume(ctx, p, received)
-	requireError(t, err, api.NotFound, "received")
-	must(t, m.ReceiveVolume(ctx, p, received, &stream))
-	requireFiles(received, "bin early")
-
-	received, renamed = sized(received, "80MiB"), sized(renamed, "96MiB")
-	must(t, m.ResizeVolume(ctx, p, received))
-	requireSize(received, 80<<20)
+	resized, renamed = sized(resized, "80MiB"), sized(renamed, "96MiB")
+	must(t, m.ResizeVolume(ctx, p, resized))
+	requireSize(resized, 80<<20)
 	if p.Driver != "dir" && (p.Driver != "zfs" || *realDrivers) { // the fake does not count data
-		must(t, writeRandom(filepath.Join(mountPath(t, m, p, received), "random"), 1)) // ZFS compresses the image's zeros
-		requireError(t, m.ResizeVolume(ctx, p, sized(received, "512KiB")), api.ConfigInvalid, `"size"`)
+		must(t, writeRandom(filepath.Join(mountPath(t, m, p, resized), "random"), 1)) // ZFS compresses the image's zeros
+		requireError(t, m.ResizeVolume(ctx, p, sized(resized, "512KiB")), api.ConfigInvalid, `"size"`)
 	}
-	requireError(t, m.UpdateVolume(ctx, p, received, clone), api.Conflict, "already exists")
-	must(t, m.UpdateVolume(ctx, p, received, renamed))
+	requireError(t, m.UpdateVolume(ctx, p, resized, clone), api.Conflict, "already exists")
+	must(t, m.UpdateVolume(ctx, p, resized, renamed))
 	requireFiles(renamed, "bin early")
 	requireSize(renamed, 96<<20)
 

@@ -88,9 +88,6 @@ type Volumes interface {
 	ReusesFiles(p storage.Pool) bool
 	Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Outgoing) (storage.Round, error)
 	Receive(ctx context.Context, conn io.ReadWriteCloser, in storage.Incoming) (storage.Round, error)
-	// SendVolume and ReceiveVolume are for members before command version 3.
-	SendVolume(ctx context.Context, p storage.Pool, v storage.Volume, to io.Writer, release func()) error
-	ReceiveVolume(ctx context.Context, p storage.Pool, v storage.Volume, from io.Reader) error
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)

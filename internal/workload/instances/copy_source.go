@@ -222,7 +222,7 @@ func (c *copySource) transfer(ctx context.Context, targets []storage.Target, pro
 		return err
 	}
 	if !c.isLocal() {
-		err = c.pull(ctx, targets[0], progress, receive)
+		err = c.pull(ctx, receive)
 		return round, err
 	}
 	source, err := c.source()
@@ -244,7 +244,7 @@ func (c *copySource) transfer(ctx context.Context, targets []storage.Target, pro
 }
 
 // pull receives from the member that owns the source.
-func (c *copySource) pull(ctx context.Context, target storage.Target, progress func(string), receive transferconn.End) error {
+func (c *copySource) pull(ctx context.Context, receive transferconn.End) error {
 	owner, ok := c.view.Member(c.row.MemberID)
 	if !ok || owner.Offline {
 		return api.Errorf(api.MemberOffline, "The cluster member that owns %s is offline", c.row.Name)
@@ -306,21 +306,4 @@ func (c *copySource) cloneInUse(ctx context.Context, sources []storage.Source, t
 		return nil
 	}
 	return c.cfg.Volumes.CopyVolumes(ctx, from, to, c.freezer())
-}
-
-// SendLegacy streams the root volume of an instance of this member to a member that does not know Serve.
-func (s *Service) SendLegacy(ctx context.Context, id string, allowInconsistent bool, to io.Writer) error {
-	from, err := s.openOwnSource(ctx, id, transferconn.CopyRequest{AllowInconsistent: allowInconsistent})
-	if err != nil {
-		return err
-	}
-	defer from.close()
-	source, err := from.source()
-	if err == nil && !allowInconsistent {
-		err = from.lock.quiesce(ctx, source.Pool, source.Volume)
-	}
-	if err != nil {
-		return err
-	}
-	return s.cfg.Volumes.SendVolume(ctx, source.Pool, source.Volume, transferconn.TimeoutWriter(to, from.release), from.release)
 }

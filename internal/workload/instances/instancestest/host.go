@@ -6,12 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -199,30 +197,6 @@ func (m *Host) ReusesFiles(storage.Pool) bool { return false }
 
 // NeedsFreeze is true, so containers are frozen while they are copied.
 func (m *Host) NeedsFreeze(storage.Pool, storage.Volume) bool { return true }
-
-// SendVolume sends a short placeholder instead of files, in two writes.
-func (m *Host) SendVolume(ctx context.Context, p storage.Pool, r storage.Volume, to io.Writer, _ func()) error {
-	_, err := m.MountVolume(ctx, p, r)
-	for _, part := range sentFiles {
-		if err == nil {
-			_, err = io.WriteString(to, part)
-		}
-	}
-	return err
-}
-
-var sentFiles = []string{"half of the files, ", "the other half"}
-
-func (m *Host) ReceiveVolume(ctx context.Context, p storage.Pool, r storage.Volume, from io.Reader) error {
-	all, err := io.ReadAll(from)
-	if err == nil && string(all) != strings.Join(sentFiles, "") {
-		err = fmt.Errorf("the files were cut off after %q", all)
-	}
-	if err != nil {
-		return err
-	}
-	return m.CreateVolume(ctx, p, r, nil)
-}
 
 func (m *Host) MountVolume(_ context.Context, _ storage.Pool, r storage.Volume) (string, error) {
 	if r.Kind == storage.KindCustom {
