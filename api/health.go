@@ -237,9 +237,13 @@ type Finding struct {
 	// Cause is one sentence. NextStep is the recommended command or action.
 	Cause    string `json:"cause" yaml:"cause"`
 	NextStep string `json:"next_step" yaml:"next_step"`
-	// Project and Instance name the instance of the code instance_down.
+	// Project and Instance name the instance that is down (instance_down), or that should be moved (group_shares_member).
 	Project  string `json:"project,omitempty" yaml:"project,omitempty"`
 	Instance string `json:"instance,omitempty" yaml:"instance,omitempty"`
+	// A warning reports the same problem if it has this code and entity ID, and its location is the only one of Members, or
+	// both are empty.
+	WarningCode string `json:"warning_code,omitempty" yaml:"warning_code,omitempty"`
+	EntityID    string `json:"entity_id,omitempty" yaml:"entity_id,omitempty"`
 }
 
 // A DiagnosedMember is a member with its report, or with the reason why there is none.

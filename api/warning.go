@@ -37,4 +37,9 @@ type Warning struct {
 	LastMessage string    `json:"last_message" yaml:"last_message"`
 	Severity    string    `json:"severity" yaml:"severity"`
 	EntityURL   string    `json:"entity_url" yaml:"entity_url"`
+	// Code is the stable name of the kind of problem; docs/reference/findings.md lists them. Incus does not have this field.
+	Code string `json:"code,omitempty" yaml:"code,omitempty"`
+	// EntityID tells apart the warnings with one code and location. For a diverged copy, it is the ID of the copy; any other value
+	// is opaque. Incus does not have this field.
+	EntityID string `json:"entity_id,omitempty" yaml:"entity_id,omitempty"`
 }

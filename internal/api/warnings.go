@@ -4,16 +4,23 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
 )
 
 func warningURL(w api.Warning) string { return resource("warnings", w.UUID) }
 
+func withCode(w api.Warning) api.Warning {
+	w.Code = string(findings.CodeOf(w.Type))
+	return w
+}
+
 // warningsGet lists all warnings, also resolved ones: GET /1.0/warnings. With project= it lists only those of that
 // project. It is answered from stale data, too.
 func (s *Server) warningsGet(c *call, view *raftstore.View) (reply, error) {
-	warnings := membership.Warnings(view)
+	warnings := collect.Map(membership.Warnings(view), withCode)
 	if project := c.param("project"); project != "" {
 		warnings = slices.DeleteFunc(warnings, func(w api.Warning) bool { return w.Project != project })
 	}
@@ -26,7 +33,7 @@ func (s *Server) warningGet(c *call, view *raftstore.View) (reply, error) {
 	if err != nil {
 		return reply{}, unlessStale(view, api.AsError(err))
 	}
-	return ok(view, w), nil
+	return ok(view, withCode(w)), nil
 }
 
 // warningPut sets a warning's status to acknowledged or new: PUT and PATCH /1.0/warnings/UUID.

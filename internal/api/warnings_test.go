@@ -33,6 +33,7 @@ func TestWarningsAreListedAndShown(t *testing.T) {
 	want := api.Warning{
 		WarningPut: api.WarningPut{Status: "new"}, UUID: "w1", Location: "node2", Type: "Offline cluster member", Count: 1,
 		FirstSeenAt: b.clock.UTC(), LastSeenAt: b.clock.UTC(), LastMessage: "no answer", Severity: "low", EntityURL: "/1.0/cluster/members/node2",
+		Code: "member_offline",
 	}
 	if diff := cmp.Diff(want, get[api.Warning](b, "/1.0/warnings/w1")); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)

@@ -11,6 +11,7 @@ import (
 	"incusd/internal/cluster/lifecycle"
 	"incusd/internal/cluster/presence"
 	"incusd/internal/doctor"
+	"incusd/internal/doctor/findings"
 	"incusd/internal/host/hardware"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
@@ -65,6 +66,7 @@ func (d *Daemon) buildCluster() {
 			set := d.cfg.Membership
 			set.ClockAgrees = clock.Agrees
 			set.MemberWarnings = func(ctx context.Context) []state.Problem { return doctor.MemberWarnings(ctx, store) }
+			set.PolledTypes = findings.PolledTypes()
 			env := d.env
 			env.Store = store // a term belongs to one database, even if that is replaced meanwhile
 			var loops sync.WaitGroup

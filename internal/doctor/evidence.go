@@ -31,29 +31,11 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	e.Elections = electionsOf(view.View)
 	if r, ok := view.Rollout(); ok {
 		e.Rollout = findings.Rollout{
-			Action: r.Action, Status: string(r.Status), Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held,
+			ID: r.ID, Action: r.Action, Status: string(r.Status), Failure: r.Failure, Next: cmp.Or(r.Hint, r.NextCommand()), Held: r.Held,
 		}
 	}
 	slow := warnedSlow(view)
-	unknown := map[string][]string{}
-	for _, w := range view.OpenWarnings(state.WarnUnknownData) {
-		unknown[w.Member] = append(unknown[w.Member], w.Message)
-	}
-	unhealthy, undelivered := map[string][]findings.InstanceWarning{}, map[string][]string{}
-	for _, kind := range []string{state.WarnUnhealthy, state.WarnRestarts, state.WarnUpdate} {
-		for _, w := range view.OpenWarnings(kind) {
-			if i, ok := view.Instance(w.Entity); ok {
-				unhealthy[w.Member] = append(unhealthy[w.Member], findings.InstanceWarning{Project: i.Project, Name: i.Name, Message: w.Message})
-			}
-		}
-	}
-	for _, w := range view.OpenWarnings(state.WarnWebhook) {
-		undelivered[w.Member] = append(undelivered[w.Member], w.Message)
-	}
-	replicas := map[[2]string][]string{} // by type and member
-	for _, p := range append(view.ReplicaProblems(now), view.FailoverProblems(now)...) {
-		replicas[[2]string{p.Type, p.Member}] = append(replicas[[2]string{p.Type, p.Member}], p.Message)
-	}
+	e.Warnings = warningsOf(view.View, now)
 	for _, m := range view.Members() {
 		if m.ID == own {
 			e.By = m.Name
@@ -65,10 +47,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 			ShutDown: m.ShutDown, AutoEvacuated: m.AutoEvacuation != "", Fenced: m.Fenced != 0, SplitBrain: view.SplitBrain[m.ID],
 			MeshPort: m.MeshPeer().UDPPort(), MeshEndpoint: m.Config[state.MeshEndpoint],
 			Report: x.report, Problem: x.problem, Detail: x.detail, Offset: x.offset, Uncertainty: x.uncertainty, ClockKnown: x.clockKnown,
-			Slow: slow[m.ID], UnknownData: unknown[m.ID], Unhealthy: unhealthy[m.ID], Undelivered: undelivered[m.ID],
-			Replicas:    append(replicas[[2]string{state.WarnReplica, m.ID}], replicas[[2]string{state.WarnReplicaDiffers, m.ID}]...),
-			Diverged:    replicas[[2]string{state.WarnDiverged, m.ID}],
-			Unprotected: replicas[[2]string{state.WarnFailover, m.ID}],
+			Slow: slow[m.ID],
 		}
 		if m.FailureDomain != state.DefaultFailureDomain {
 			row.Domain = m.FailureDomain
@@ -104,12 +83,6 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	for _, p := range view.RecordsWithoutData() {
 		e.WithoutData = append(e.WithoutData, view.DescribeRecord(p))
 	}
-	for _, w := range view.OpenWarnings(state.WarnBackup) {
-		e.Backups = append(e.Backups, w.Message+" (project "+w.Project+")")
-	}
-	for _, w := range view.OpenWarnings(state.WarnBackupRepository) {
-		e.BackupRepositories = append(e.BackupRepositories, w.Message)
-	}
 	addBackupCoverage(&e, view.View)
 	e.Overlays = map[string]findings.Overlay{}
 	for _, n := range view.Entities(state.EntityNetwork) {
@@ -119,7 +92,7 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	for _, u := range entities.AllUnfinished(view) {
 		e.Entities = append(e.Entities, findings.Entity{
-			Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason, Failed: u.Failed,
+			ID: u.ID, Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason, Failed: u.Failed,
 		})
 	}
 	return e

@@ -1,11 +1,14 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -35,64 +38,49 @@ func MemberWarnings(ctx context.Context, store *raftstore.Store) (seen []state.P
 		})
 	}
 	for _, m := range evidence.Members {
-		seen = append(seen, firewallWarnings(view, m)...)
-		seen = append(seen, hostWarnings(view, m, findings.ACLUnenforced, state.WarnACL, api.WarningHigh)...)
-		seen = append(seen, diskWarnings(view, m)...)
-		seen = append(seen, hostWarnings(view, m, findings.PoolCleanup, state.WarnPoolCleanup, api.WarningLow)...)
-		seen = append(seen, hostWarnings(view, m, findings.PoolDegraded, state.WarnPoolDegraded, api.WarningModerate)...)
-		seen = append(seen, hostWarnings(view, m, findings.ZFSEncryption, state.WarnZFSEncryption, api.WarningHigh)...)
-		seen = append(seen, hostWarnings(view, m, findings.NotListening, state.WarnListener, api.WarningModerate)...)
-	}
-	return seen
-}
-
-// firewallWarnings returns one warning for each blocked bridge of a member. Without an answer, the open ones stay.
-func firewallWarnings(view *raftstore.View, m findings.Member) (seen []state.Problem) {
-	if m.Report == nil {
-		return slices.DeleteFunc(view.OpenWarnings(state.WarnFirewall), func(s state.Problem) bool { return s.Member != m.ID })
-	}
-	if m.Report.Host == nil {
-		return nil
-	}
-	for _, p := range m.Report.Host.Problems {
-		if p.NetworkID != "" && !slices.ContainsFunc(seen, func(s state.Problem) bool { return s.Entity == p.NetworkID }) {
-			seen = append(seen, state.Problem{
-				Type: state.WarnFirewall, Member: m.ID, Project: api.DefaultProject, Entity: p.NetworkID, Severity: api.WarningHigh,
-				Message: p.Cause + "; " + p.Remedy,
-			})
+		if m.Report == nil {
+			seen = append(seen, unconfirmedWarnings(view, m.ID)...)
+		} else {
+			seen = append(seen, reportedWarnings(m.ID, m.Report)...)
 		}
 	}
 	return seen
 }
 
-// hostWarnings returns a warning for each of a member's host problems with a code. Without an answer, the open ones stay.
-func hostWarnings(view *raftstore.View, m findings.Member, code findings.Code, kind, severity string) (seen []state.Problem) {
-	if m.Report == nil {
-		return slices.DeleteFunc(view.OpenWarnings(kind), func(s state.Problem) bool { return s.Member != m.ID })
+// unconfirmedWarnings returns the open warnings that stay while a member does not answer. Its slowness is measured by the leader.
+func unconfirmedWarnings(view *raftstore.View, member string) (seen []state.Problem) {
+	for _, kind := range findings.PolledTypes() {
+		seen = append(seen, view.OpenWarnings(kind)...)
 	}
-	if m.Report.Host == nil {
-		return nil
+	return slices.DeleteFunc(seen, func(p state.Problem) bool { return p.Member != member || p.Type == state.WarnSlow })
+}
+
+// reportedWarnings returns the warnings about a member's full disk and its host problems, one for each type and entity.
+func reportedWarnings(member string, report *api.MemberReport) (seen []state.Problem) {
+	if report.Disk.Full {
+		seen = append(seen, state.Problem{
+			Type: state.WarnDiskFull, Member: member, Severity: api.WarningHigh,
+			Message: "No space left on the disk of the state directory; enlarge it, or delete unused images or files",
+		})
 	}
-	for _, p := range m.Report.Host.Problems {
-		if findings.Code(p.Code) == code {
-			seen = append(seen, state.Problem{Type: kind, Member: m.ID, Entity: p.PoolID, Severity: severity, Message: p.Cause + "; " + p.Remedy})
+	if report.Host == nil {
+		return seen
+	}
+	for _, p := range report.Host.Problems {
+		kind, _ := collect.Find(findings.Catalog, func(k findings.WarningKind) bool { return string(k.Code) == p.Code })
+		w := state.Problem{
+			Type: kind.Type, Member: member, Entity: cmp.Or(p.NetworkID, p.PoolID), Severity: kind.HostSeverity,
+			Message: p.Cause + "; " + p.Remedy,
+		}
+		if p.NetworkID != "" {
+			w.Project = api.DefaultProject
+		}
+		isRepeated := slices.ContainsFunc(seen, func(s state.Problem) bool { return s.Type == w.Type && s.Entity == w.Entity })
+		if kind.HostSeverity != "" && !isRepeated {
+			seen = append(seen, w)
 		}
 	}
 	return seen
-}
-
-// diskWarnings returns a warning if a member's disk is full. Without an answer, an open one stays.
-func diskWarnings(view *raftstore.View, m findings.Member) []state.Problem {
-	switch {
-	case m.Report == nil:
-		return slices.DeleteFunc(view.OpenWarnings(state.WarnDiskFull), func(s state.Problem) bool { return s.Member != m.ID })
-	case !m.Report.Disk.Full:
-		return nil
-	}
-	return []state.Problem{{
-		Type: state.WarnDiskFull, Member: m.ID, Severity: api.WarningHigh,
-		Message: "No space left on the disk of the state directory; enlarge it, or delete unused images or files",
-	}}
 }
 
 // shortReport returns as much of a member's report as MemberWarnings needs; nil if the member does not answer.
@@ -109,6 +97,23 @@ func shortReport(ctx context.Context, store *raftstore.Store, view *raftstore.Vi
 	}
 	describe(report, view, h)
 	return report
+}
+
+// warningsOf returns findings.Evidence.Warnings.
+func warningsOf(view *state.View, now time.Time) []findings.Warning {
+	problems := append(view.ReplicaProblems(now), view.FailoverProblems(now)...)
+	replicaTypes := []string{state.WarnReplica, state.WarnReplicaDiffers, state.WarnDiverged, state.WarnFailover}
+	for _, w := range view.Warnings() {
+		if w.Status != api.WarningResolved && !slices.Contains(replicaTypes, w.Type) {
+			problems = append(problems, w.Problem)
+		}
+	}
+	return collect.Map(problems, func(p state.Problem) findings.Warning {
+		if i, ok := view.Instance(p.Entity); ok {
+			return findings.Warning{Problem: p, Instance: i.Name}
+		}
+		return findings.Warning{Problem: p}
+	})
 }
 
 // warnedSlow returns what the warnings say about slow members with which the leader still has contact, by member ID.

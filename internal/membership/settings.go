@@ -60,6 +60,8 @@ type Settings struct {
 	ClockAgrees func(ctx context.Context) bool
 	// MemberWarnings returns the warnings for which members must be polled. The daemon provides it. Nil means none.
 	MemberWarnings func(ctx context.Context) []state.Problem
+	// PolledTypes has the types of those warnings. A new leader keeps them open until its first poll.
+	PolledTypes []string
 }
 
 func (s Settings) withDefaults() Settings {

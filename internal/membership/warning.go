@@ -32,10 +32,7 @@ const (
 func (t *term) reconcileWarnings(ctx context.Context) {
 	ends := make(trust.Ends)
 	var polled []state.Problem
-	for _, kind := range []string{
-		state.WarnSlow, state.WarnFirewall, state.WarnDiskFull, state.WarnPoolCleanup, state.WarnPoolDegraded, state.WarnZFSEncryption,
-		state.WarnListener, state.WarnACL,
-	} {
+	for _, kind := range t.set.PolledTypes {
 		polled = append(polled, t.env.Store.Local().OpenWarnings(kind)...)
 	}
 	due := time.Now().Add(2 * t.set.SweepInterval)
@@ -196,7 +193,7 @@ func expiry(what string, end time.Time, effect string, now time.Time) (severity,
 
 func stamp(t time.Time) string { return t.UTC().Format(time.DateTime + " MST") }
 
-// Warnings returns all warnings in API form, ordered by UUID.
+// Warnings returns all warnings in API form, ordered by UUID. They lack their codes, which the doctor's catalog has.
 func Warnings(view *raftstore.View) []api.Warning {
 	out := []api.Warning{}
 	for _, w := range view.Warnings() {
@@ -217,7 +214,7 @@ func Warning(view *raftstore.View, id string) (api.Warning, error) {
 func warningOf(view *raftstore.View, w *state.Warning) api.Warning {
 	out := api.Warning{
 		WarningPut: api.WarningPut{Status: string(w.Status)}, UUID: w.UUID, Project: w.Project, Type: w.Type, Count: w.Count,
-		FirstSeenAt: w.FirstSeen, LastSeenAt: w.LastSeen, LastMessage: w.Message, Severity: w.Severity,
+		FirstSeenAt: w.FirstSeen, LastSeenAt: w.LastSeen, LastMessage: w.Message, Severity: w.Severity, EntityID: w.Entity,
 	}
 	if m, ok := view.Member(w.Member); ok {
 		out.Location = m.Name

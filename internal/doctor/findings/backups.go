@@ -16,13 +16,11 @@ type IncompleteBackups struct {
 // backups reports the open warnings about backup repositories, and about the backups of instances and volumes. It also
 // names the data that no backup has.
 func (d *diagnosis) backups() {
-	for _, message := range d.BackupRepositories {
-		d.add(api.SeverityWarning, BackupRepository, nil, message, "See incus backup repo list, and docs/how-to/backups.md")
-	}
-	for _, message := range d.Backups {
-		d.add(api.SeverityWarning, BackupFailing, nil, message,
-			"Fix the cause, and take a backup with incus backup create; see incus backup status --all-projects")
-	}
+	d.repeatWarnings(BackupRepository, Member{}, withStep("", "See incus backup repo list, and docs/how-to/backups.md"))
+	d.repeatWarnings(BackupFailing, Member{}, func(w Warning) (cause, next string) {
+		return w.Message + " (project " + w.Project + ")",
+			"Fix the cause, and take a backup with incus backup create; see incus backup status --all-projects"
+	})
 	d.unscheduledBackups()
 	for _, x := range d.Incomplete {
 		d.add(api.SeverityWarning, BackupIncomplete, nil,

@@ -1,6 +1,6 @@
 package findings
 
-// A Code names a kind of finding. Codes are stable: scripts compare them.
+// A Code names a kind of problem, in findings and warnings. Codes are stable: scripts compare them.
 type Code string
 
 // Kinds of findings; docs/reference/findings.md explains each.
@@ -107,7 +107,7 @@ const (
 	HostUnchecked         Code = "host_unchecked"
 )
 
-// Codes lists all codes.
+// Codes lists the codes of all findings. Catalog has those of the warnings.
 func Codes() []Code {
 	return []Code{
 		NoQuorum, MemberOffline, MemberHangs, MemberSlow, MemberUnheard, MemberRefuses, WrongServer, AddressWrong, OneWay, LinkBroken,

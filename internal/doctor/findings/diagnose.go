@@ -34,7 +34,7 @@ func DiagnoseStandalone(e Evidence) []api.Finding {
 	d.disks()
 	for _, pool := range e.Entities {
 		if pool.Failed {
-			d.poolFailed(pool.Name, e.By, pool.Reason)
+			d.poolFailed(pool, e.By)
 		}
 	}
 	d.writes()
@@ -71,9 +71,13 @@ type diagnosis struct {
 
 // add adds a finding. cause and next are whole sentences without a full stop.
 func (d *diagnosis) add(severity string, code Code, members []string, cause, next string) {
-	d.findings = append(d.findings, api.Finding{
-		Severity: severity, Code: string(code), Members: append([]string{}, members...), Cause: cause, NextStep: next,
-	})
+	d.addAbout("", severity, code, members, cause, next)
+}
+
+// addAbout is add for a problem whose warning has an entity. The result is valid until the next finding is added.
+func (d *diagnosis) addAbout(entityID, severity string, code Code, members []string, cause, next string) *api.Finding {
+	d.findings = append(d.findings, newFinding(severity, code, members, entityID, cause, next))
+	return &d.findings[len(d.findings)-1]
 }
 
 // reported lists the members that answered.

@@ -9,6 +9,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/resolve"
+	"incusd/internal/state"
 )
 
 // now is the time by By's clock in all tests.
@@ -867,7 +868,7 @@ var cases = []struct {
 	},
 	{
 		"volumes that the database does not know", 3,
-		func(e *Evidence) { e.Members[1].UnknownData = []string{"Storage pool local has volumes"} },
+		func(e *Evidence) { e.warn(state.WarnUnknownData, "id2", "Storage pool local has volumes") },
 		[]string{"warning unknown_data m2"}, []string{"On m2, recover them with incus admin recover"},
 	},
 	{
@@ -881,8 +882,9 @@ var cases = []struct {
 	{
 		"an unhealthy instance and a dead webhook", 3,
 		func(e *Evidence) {
-			e.Members[0].Unhealthy = []InstanceWarning{{Project: "shop", Name: "web", Message: "web is unhealthy"}}
-			e.Members[0].Undelivered = []string{"Events were dropped"}
+			e.warn(state.WarnUnhealthy, "id1", "web is unhealthy").Instance = "web"
+			e.warn(state.WarnRestarts, "id1", "a deleted instance was restarted")
+			e.warn(state.WarnWebhook, "id1", "Events were dropped")
 		},
 		[]string{"warning instance_unhealthy m1", "warning notifications_dropped m1"},
 		[]string{"web is unhealthy", "incus info web --project shop", "Events were dropped"},
@@ -890,7 +892,8 @@ var cases = []struct {
 	{
 		"a failed backup and a paused repository", 3,
 		func(e *Evidence) {
-			e.Backups, e.BackupRepositories = []string{"web: failed"}, []string{"offsite: paused"}
+			e.warn(state.WarnBackup, "", "web: failed")
+			e.warn(state.WarnBackupRepository, "", "offsite: paused")
 		},
 		[]string{"warning backup_repository", "warning backup_failing"}, []string{"web: failed", "offsite: paused", "incus backup create"},
 	},
@@ -911,13 +914,14 @@ var cases = []struct {
 	{
 		"a stale replica and a diverged copy", 3,
 		func(e *Evidence) {
-			e.Members[1].Replicas, e.Members[2].Diverged = []string{"db: stale"}, []string{"db: diverged"}
+			e.warn(state.WarnReplica, "id2", "db: stale")
+			e.warn(state.WarnDiverged, "id3", "db: diverged")
 		},
 		[]string{"warning replica_degraded m2", "warning diverged_copy m3"}, []string{"incus replica diverged recover"},
 	},
 	{
 		"an instance that would not fail over", 3,
-		func(e *Evidence) { e.Members[1].Unprotected = []string{"db: there is no complete replica"} },
+		func(e *Evidence) { e.warn(state.WarnFailover, "id2", "db: there is no complete replica") },
 		[]string{"warning unprotected m2"}, []string{"replication.failover=manual"},
 	},
 	{
@@ -1068,6 +1072,12 @@ func TestLostQuorumPointsToACapturedRoute(t *testing.T) {
 	if f := Diagnose(*e)[0]; f.Code != string(NoQuorum) || !strings.Contains(f.NextStep, string(RouteCaptured)) {
 		t.Errorf("%+v", f)
 	}
+}
+
+// warn adds a warning about an entity of the project shop.
+func (e *Evidence) warn(kind, memberID, message string) *Warning {
+	e.Warnings = append(e.Warnings, Warning{Problem: state.Problem{Type: kind, Member: memberID, Project: "shop", Entity: "e1", Message: message}})
+	return &e.Warnings[len(e.Warnings)-1]
 }
 
 func TestDiagnose(t *testing.T) {

@@ -13,10 +13,10 @@ func (d *diagnosis) entities() {
 		m, ok := d.member(e.Member)
 		switch {
 		case e.Failed:
-			d.poolFailed(e.Name, e.Member, e.Reason)
+			d.poolFailed(e, e.Member)
 		case e.Errored:
 			reason := cmp.Or(e.Reason, "no reason was reported")
-			d.add(api.SeverityError, EntityErrored, []string{e.Member},
+			d.addAbout(e.ID, api.SeverityError, EntityErrored, []string{e.Member},
 				fmt.Sprintf("%s failed to reconcile the %s %s: %s", e.Member, e.Kind, e.Name, reason),
 				fmt.Sprintf("fix the cause on %s, then run the command that created, changed or deleted %s again", e.Member, e.Name))
 		case ok && !d.alive(m):
@@ -31,8 +31,8 @@ func (d *diagnosis) entities() {
 	}
 }
 
-func (d *diagnosis) poolFailed(pool, member, reason string) {
-	d.add(api.SeverityError, PoolFailed, []string{member},
-		fmt.Sprintf("A disk has failed on %s: %s", member, reason),
-		fmt.Sprintf("repair or replace the disk of the pool %s; incus replica list shows the instances that can run elsewhere", pool))
+func (d *diagnosis) poolFailed(pool Entity, member string) {
+	d.addAbout(pool.ID, api.SeverityError, PoolFailed, []string{member},
+		fmt.Sprintf("A disk has failed on %s: %s", member, pool.Reason),
+		fmt.Sprintf("repair or replace the disk of the pool %s; incus replica list shows the instances that can run elsewhere", pool.Name))
 }

@@ -40,8 +40,8 @@ type Evidence struct {
 	WithoutData []api.RecordWithoutData
 	// SharedVolumes has the custom volumes that several instances may write to.
 	SharedVolumes []SharedVolume
-	// Backups and BackupRepositories have the messages of the open warnings about them.
-	Backups, BackupRepositories []string
+	// Warnings has the open warnings. For replicas, it has the present problems, which the warnings follow with a delay.
+	Warnings []Warning
 	// Unscheduled has the instances and volumes that are neither backed up by a schedule nor excluded, once there is a repository.
 	Unscheduled []api.RecordWithoutData
 	// NoDefault names a repository that could be the default; "" if one is, or if there are none.
@@ -114,22 +114,12 @@ type Member struct {
 	ClockKnown          bool
 	// Slow has what the leader's warnings say about the member's speed.
 	Slow []Slowness
-	// UnknownData has the member's warnings about volumes and containers that the database does not know.
-	UnknownData []string
-	// Replicas has the problems with the replicas of its instances, and Diverged describes its diverged copies.
-	Replicas, Diverged []string
 	// ShutDown says that it has stopped its containers for a shutdown.
 	ShutDown bool
 	// AutoEvacuated says that healing or a shutdown has evacuated the member.
 	AutoEvacuated bool
 	// Outages has those of its instances that the cluster state shows. Its report has the others too.
 	Outages []api.InstanceOutage
-	// Unhealthy has the warnings about its unhealthy, restarted and rolled-back instances, and Undelivered those about
-	// its webhooks.
-	Unhealthy   []InstanceWarning
-	Undelivered []string
-	// Unprotected says why instances of the member would not fail over automatically.
-	Unprotected []string
 	// Groups has the names of its running instances, by their placement group.
 	Groups map[PlacementGroup][]string
 	// HasInstances and HasPrivileged decide which problems of the host matter.
@@ -138,6 +128,7 @@ type Member struct {
 
 // An Entity is a pool, network or volume that a member has not reconciled.
 type Entity struct {
+	ID string
 	// Kind is a noun for messages, such as "storage pool".
 	Kind, Name string
 	// Member is the member's name. Errored is false if the member has only not finished yet.

@@ -6,9 +6,6 @@ import (
 	"incusd/api"
 )
 
-// An InstanceWarning is an open warning about an instance.
-type InstanceWarning struct{ Project, Name, Message string }
-
 func inspectStep(project, name string) string {
 	return fmt.Sprintf("See incus info %[1]s%[2]s, and incus console %[1]s --show-log%[2]s", name, api.ProjectFlag(project))
 }
@@ -20,9 +17,8 @@ func (d *diagnosis) outages(m Member) {
 		all = m.Report.Outages
 	}
 	for _, o := range all {
-		d.add(api.SeverityError, InstanceDown, []string{m.Name}, fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause),
-			outageStep(m, o))
-		added := &d.findings[len(d.findings)-1]
+		cause := fmt.Sprintf("%s (project %s) is down: %s", o.Name, o.Project, o.Cause)
+		added := d.addAbout("", api.SeverityError, InstanceDown, []string{m.Name}, cause, outageStep(m, o))
 		added.Project, added.Instance = o.Project, o.Name
 	}
 }
@@ -44,12 +40,15 @@ func outageStep(m Member, o api.InstanceOutage) string {
 func (d *diagnosis) health() {
 	for _, m := range d.Members {
 		d.outages(m)
-		for _, w := range m.Unhealthy {
-			d.add(api.SeverityWarning, InstanceUnhealthy, []string{m.Name}, w.Message+" (project "+w.Project+")", inspectStep(w.Project, w.Name))
-		}
-		for _, message := range m.Undelivered {
-			d.add(api.SeverityWarning, NotificationsDropped, []string{m.Name}, message,
-				"Check that this member reaches the receiver, and check the keys logging.* in incus config show")
-		}
+		d.repeatWarnings(InstanceUnhealthy, m, describeUnhealthy)
+		d.repeatWarnings(NotificationsDropped, m,
+			withStep("", "Check that this member reaches the receiver, and check the keys logging.* in incus config show"))
 	}
+}
+
+func describeUnhealthy(w Warning) (cause, next string) {
+	if w.Instance == "" { // it was deleted
+		return "", ""
+	}
+	return w.Message + " (project " + w.Project + ")", inspectStep(w.Project, w.Instance)
 }

@@ -1,6 +1,7 @@
 package findings
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -52,10 +53,8 @@ func hostFindings(e Evidence) (findings, notes []api.Finding) {
 		}
 	}
 	for _, g := range groups {
-		f := api.Finding{
-			Severity: g.Severity, Code: g.Code, Members: members[g], Cause: fmt.Sprintf("On %s, %s", list(members[g]), g.Cause),
-			NextStep: g.Remedy,
-		}
+		cause := fmt.Sprintf("On %s, %s", list(members[g]), g.Cause)
+		f := newFinding(g.Severity, Code(g.Code), members[g], cmp.Or(g.NetworkID, g.PoolID), cause, g.Remedy)
 		if g.note {
 			notes = append(notes, f)
 		} else {

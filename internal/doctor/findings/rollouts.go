@@ -10,7 +10,7 @@ import (
 
 // A Rollout is the rollout in progress, or the last one.
 type Rollout struct {
-	Action, Status string
+	ID, Action, Status string
 	// Failure is why it has paused by itself or was refused. Next is the next command for that, for a pause, or for a held format.
 	Failure, Next string
 	Held          bool
@@ -23,9 +23,9 @@ type PlacementGroup struct{ Project, Name string }
 func (d *diagnosis) rollout() {
 	switch r := d.Rollout; {
 	case r.Failure != "":
-		d.add(api.SeverityWarning, RolloutStopped, nil, r.Failure, r.Next)
+		d.addAbout(r.ID, api.SeverityWarning, RolloutStopped, nil, r.Failure, r.Next)
 	case r.Status == api.RolloutPaused:
-		d.add(api.SeverityNotice, RolloutStopped, nil, "An administrator has paused the rolling "+r.Action, r.Next)
+		d.addAbout(r.ID, api.SeverityNotice, RolloutStopped, nil, "An administrator has paused the rolling "+r.Action, r.Next)
 	}
 	if r := d.Rollout; r.Held && (r.Action != api.RolloutUpgrade || r.Status != api.RolloutRunning) {
 		d.add(api.SeverityNotice, FormatHeld, nil,
@@ -75,11 +75,12 @@ func (d *diagnosis) placementGroups() {
 		})
 		for _, group := range groups {
 			if names := slices.Sorted(slices.Values(m.Groups[group])); len(names) > 1 {
-				d.add(api.SeverityNotice, GroupSharesMember, []string{m.Name},
+				added := d.addAbout("", api.SeverityNotice, GroupSharesMember, []string{m.Name},
 					fmt.Sprintf("%s of the placement group %q in project %q share %s, and would fail together",
 						list(names), group.Name, group.Project, m.Name),
 					fmt.Sprintf("if another member has none of them: incus move %s --target MEMBER --stateless --refresh%s",
 						names[1], api.ProjectFlag(group.Project)))
+				added.Project, added.Instance = group.Project, names[1]
 			}
 		}
 	}

@@ -152,7 +152,7 @@ func (d *diagnosis) slow() {
 			default:
 				next += "; until that is fixed, transfer leadership: incus admin cluster transfer-leader NAME"
 			}
-			d.add(api.SeverityWarning, code, []string{m.Name}, s.Text, next)
+			d.addAbout(s.Cause, api.SeverityWarning, code, []string{m.Name}, s.Text, next)
 		}
 	}
 }

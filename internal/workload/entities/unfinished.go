@@ -10,6 +10,7 @@ import (
 
 // An Unfinished describes an entity that a member has not reconciled yet.
 type Unfinished struct {
+	ID string
 	// Kind is one of state's Entity kinds.
 	Kind, Name string
 	Member     *state.Member
@@ -43,9 +44,11 @@ func unfinishedOf(view *raftstore.View, e *state.Entity) []Unfinished {
 		}
 		switch status := partStatus(e, part); {
 		case status == api.EntityErrored, status == api.EntityUnavailable, status == api.EntityCreated && part.Reason != "":
-			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m, Errored: true, Reason: part.Reason, Failed: part.Failed})
+			out = append(out, Unfinished{
+				ID: e.ID, Kind: e.Kind, Name: e.Name, Member: m, Errored: true, Reason: part.Reason, Failed: part.Failed,
+			})
 		case status == api.EntityPending:
-			out = append(out, Unfinished{Kind: e.Kind, Name: e.Name, Member: m})
+			out = append(out, Unfinished{ID: e.ID, Kind: e.Kind, Name: e.Name, Member: m})
 		}
 	}
 	return out

@@ -103,16 +103,16 @@ const hasCrashed = (c) => c.status === "Stopped" && Boolean(c.config["volatile.l
 export const crashCode = (c) => (hasCrashed(c) && c.config["volatile.last_state.exit_code"]) || "";
 
 /**
- * healthFaults describes each way in which a container can fail. A text is empty if it does not apply.
+ * healthFaults describes each way in which a container can fail, by the kind of problem. A text is empty if it does not apply.
  * @param {Item} item
  */
 export function healthFaults({ container, usage }) {
   const { health, restarts } = usage?.state ?? {};
   return {
     unknown: container.status === "Error" ? "its state is unknown" : "",
-    crashed: crashCode(container) ? `exited with code ${crashCode(container)}` : hasCrashed(container) ? "crashed" : "",
-    unhealthy: health?.status === "unhealthy" ? `unhealthy: ${health.failure || "its health check fails"}` : "",
-    restarts: restarts ? `restarted because ${restarts.cause}` : "",
+    instance_crashed: crashCode(container) ? `exited with code ${crashCode(container)}` : hasCrashed(container) ? "crashed" : "",
+    instance_unhealthy: health?.status === "unhealthy" ? `unhealthy: ${health.failure || "its health check fails"}` : "",
+    instance_restarted: restarts ? `restarted because ${restarts.cause}` : "",
   };
 }
 

@@ -17,7 +17,7 @@ import * as sources from "./sources.js";
 /**
  * @typedef {object} Problem
  * @property {Subject} subject
- * @property {string} kind selects the remedies
+ * @property {string} kind the code of its warning or finding, or a name with hyphens if the server has none; it selects the remedies
  * @property {"bad" | "doubt" | "quiet"} tone
  * @property {string} text
  * @property {string} [advice]
@@ -31,25 +31,6 @@ import * as sources from "./sources.js";
 
 export const acknowledgedKey = "user.acknowledged";
 
-/** @type {Record<string, string>} the kinds of problems, by the type of their warning */
-const warningKinds = {
-  "Offline cluster member": "offline",
-  "Instance exited with an error": "crashed",
-  "Instance unhealthy": "unhealthy",
-  "Instance restarted automatically": "restarts",
-  "Failed to autostart instance": "autostart",
-  "Instance update rolled back": "update",
-  "Failed to create scheduled snapshot": "snapshot",
-  "Replica degraded": "replica",
-  "Replica differed from its source": "difference",
-  "Replication freezes an instance": "freeze",
-  "Automatic failover unavailable": "failover",
-  "Diverged copy of an instance": "diverged",
-  "Backup failed or overdue": "backup",
-  "Backup repository needs attention": "repository",
-  "Rollout stopped": "rollout_stopped",
-};
-
 /** The findings for which the page has a more recent source. */
 const supersededFindings = [
   "instance_unhealthy",
@@ -60,25 +41,6 @@ const supersededFindings = [
   "backup_repository",
   "backup_unscheduled",
 ];
-
-/** @type {Record<string, RegExp>} the types of the warnings that the leader raises for a finding, by its code */
-const findingWarnings = {
-  member_slow: /^Slow cluster member/,
-  certificate_expires: /^(Cluster|Member) certificate/,
-  certificate_expired: /^(Cluster|Member) certificate/,
-  entity_errored: /^(Storage pool|Network) unavailable/,
-  disk_full: /^Disk full/,
-  firewall_blocks: /^Network blocked/,
-  acl_unenforced: /^Network ACL not/,
-  not_listening: /^Unable to listen/,
-  pool_failed: /^Storage pool unavailable/,
-  pool_degraded: /^Storage pool full/,
-  pool_cleanup: /^Failed to free/,
-  zfs_encryption: /^Encrypted pool/,
-  unknown_data: /^Unknown volumes/,
-  notifications_dropped: /^Notifications not/,
-  rollout_stopped: /^Rollout stopped/,
-};
 
 /** @type {Record<string, Problem["tone"]>} by the severity of a warning or a finding */
 const tones = { high: "bad", error: "bad", notice: "quiet" };
@@ -132,12 +94,12 @@ function containerProblems(item) {
     for (const [kind, text] of Object.entries(healthFaults(item))) add(kind, "bad", text);
   }
   const updateFailure = container.config["volatile.last_state.update_failure"];
-  add("update", "doubt", updateFailure && `Its update was rolled back: ${updateFailure}`);
+  add("update_rolled_back", "doubt", updateFailure && `Its update was rolled back: ${updateFailure}`);
   const protection = concerns.unprotected.problem(item);
-  if (replica?.state === "current") add("failover", "doubt", protection && `No automatic failover: ${protection}`);
-  else if (replica) add("replica", "doubt", `Its replica is ${replica.state}${replica.failure ? `: ${replica.failure}` : ""}`);
+  if (replica?.state === "current") add("unprotected", "doubt", protection && `No automatic failover: ${protection}`);
+  else if (replica) add("replica_degraded", "doubt", `Its replica is ${replica.state}${replica.failure ? `: ${replica.failure}` : ""}`);
   else if (isClustered()) add("no-replica", "quiet", protection);
-  if (backup?.problem) add("backup", "bad", `Backups: ${backup.problem}`);
+  if (backup?.problem) add("backup_failing", "bad", `Backups: ${backup.problem}`);
   else add(backup?.repository ? "old-backup" : "no-backup", "quiet", concerns["no-backup"].problem(item));
   return problems;
 }
@@ -171,7 +133,7 @@ function offlineProblem(name, items) {
   const count = items.filter((item) => item.container.location === name).length;
   return {
     subject: memberSubject(name),
-    kind: "offline",
+    kind: "member_offline",
     tone: "bad",
     text: `${name} is not responding. It has ${counted(count, "container")}`,
   };
@@ -196,30 +158,22 @@ export const copyName = (copy) => qualified(instanceOf(copy)) + (copy.instance_g
 /** @type {(copy: DivergedCopy, item: Item | undefined) => Problem} */
 const divergedProblem = (copy, item) => ({
   subject: item && !copy.instance_gone ? containerSubject(item) : { type: "container", name: copyName(copy) },
-  kind: "diverged",
+  kind: "diverged_copy",
   tone: "doubt",
   text: `${copy.location} keeps ${keptData(copy)}`,
   copy,
 });
 
-/**
- * isAboutCopy reads the message, because a warning has no URL for a diverged copy.
- * @type {(w: Warning, copy: DivergedCopy) => boolean}
- */
-const isAboutCopy = (w, copy) =>
-  w.project === copy.project &&
-  w.last_message.startsWith(`${copy.instance}: `) &&
-  w.last_message.includes(` at ${copy.created_at.slice(0, 19).replace("T", " ")}`);
-
 /** @type {(problems: Problem[], w: Warning, subject: Subject) => void} */
 function addWarning(problems, w, subject) {
-  const kind = warningKinds[w.type] ?? "";
+  const kind = w.code ?? ""; // a member of 0.5.0 sends no code
   const status = { warning: w, isAcknowledged: w.status === "acknowledged" };
   /** @param {Problem} p */
-  const isSame = (p) => p.kind === kind && !p.warning && (p.copy ? isAboutCopy(w, p.copy) : subjectKey(p.subject) === subjectKey(subject));
+  const isSame = (p) =>
+    p.kind === kind && !p.warning && (p.copy ? p.copy.id === w.entity_id : subjectKey(p.subject) === subjectKey(subject));
   const observed = problems.find(isSame);
   // The leader resolves these only after a delay.
-  const isOver = kind === "crashed" || kind === "diverged";
+  const isOver = kind === "instance_crashed" || kind === "diverged_copy";
   const place = subject.type === "pool" || subject.type === "network" ? ` (${memberSubject(w.location).name})` : "";
   if (observed) Object.assign(observed, status);
   else if (!isOver)
@@ -237,15 +191,6 @@ function findingKey(f) {
 }
 
 /**
- * movableOf reads the next step, because a finding has no field for a container.
- * @type {(f: Finding, items: Map<string, Item>) => Item | undefined}
- */
-function movableOf(f, items) {
-  const [, name, project = "default"] = f.next_step.match(/incus move (\S+) .*?(?: --project (\S+))?$/) ?? [];
-  return items.get(containerKey({ project, name }));
-}
-
-/**
  * isSettled reports whether the rollout shows the end of a problem that a warning or the last diagnosis still has.
  * @type {(p: Problem, rollout: Rollout) => boolean}
  */
@@ -253,33 +198,34 @@ const isSettled = ({ kind }, rollout) => (kind === "rollout_stopped" && !rollout
 
 /**
  * addOutage adds a container that is down, unless it runs again or has the problem from a more recent source.
- * @type {(problems: Problem[], f: Finding, items: Map<string, Item>) => void}
+ * @type {(problems: Problem[], f: Finding, item: Item | undefined) => void}
  */
-function addOutage(problems, f, items) {
-  const item = items.get(containerKey({ project: f.project ?? "", name: f.instance ?? "" }));
+function addOutage(problems, f, item) {
   if (!item || item.container.status === "Running") return;
   const subject = containerSubject(item);
-  const isKnown = problems.some((p) => ["crashed", "autostart", "restarts"].includes(p.kind) && p.subject.page === subject.page);
-  if (!isKnown) problems.push({ subject, kind: "autostart", tone: "bad", text: f.cause });
+  const outageKinds = ["instance_down", "instance_crashed", "instance_restarted"];
+  const isKnown = problems.some((p) => outageKinds.includes(p.kind) && p.subject.page === subject.page);
+  if (!isKnown) problems.push({ subject, kind: "instance_down", tone: "bad", text: f.cause });
 }
 
 /** @type {(problems: Problem[], f: Finding, config: Config, items: Map<string, Item>) => void} */
 function addFinding(problems, f, config, items) {
   if (supersededFindings.includes(f.code)) return;
+  const item = items.get(containerKey({ project: f.project ?? "", name: f.instance ?? "" }));
   if (f.code === "instance_down") {
-    addOutage(problems, f, items);
+    addOutage(problems, f, item);
     return;
   }
   const subject = memberSubject(f.members?.length === 1 ? f.members[0] : "");
-  const offline = f.code === "member_offline" && problems.find((p) => p.kind === "offline" && p.subject.page === subject.page);
+  const offline = f.code === "member_offline" && problems.find((p) => p.kind === f.code && p.subject.page === subject.page);
   if (offline) {
     offline.advice = `${f.cause}. ${capitalized(f.next_step)}`;
     return;
   }
-  const warned = problems.find(({ warning: w, subject: { type, name } }) => {
-    if (!w || !findingWarnings[f.code]?.test(w.type) || memberSubject(w.location).page !== subject.page) return false;
-    return !["pool", "network"].includes(type) || `${f.cause} ${f.next_step}`.split(/[\s"':;,]+/).includes(name);
-  });
+  const warned = problems.find(
+    ({ warning: w }) =>
+      w?.code && w.code === f.warning_code && w.entity_id === f.entity_id && memberSubject(w.location).page === subject.page,
+  );
   if (warned) {
     if (!warned.advice?.includes(f.next_step)) warned.advice += `. ${capitalized(f.next_step)}`;
     return;
@@ -293,7 +239,7 @@ function addFinding(problems, f, config, items) {
     tone: tones[f.severity] ?? "doubt",
     text: f.cause,
     advice: f.next_step,
-    movable: f.code === "group_shares_member" ? movableOf(f, items) : undefined,
+    movable: f.code === "group_shares_member" ? item : undefined,
     serverKey,
     isAcknowledged,
   });

@@ -14,10 +14,10 @@
  * @typedef {{instances?: DataItem[], volumes?: DataItem[]}} MemberData
  * @typedef {{project: string, instance: string, action: string, target: string, reason: string, unprotected?: string}} EvacuationStep
  * @typedef {{severity: string, code: string, members: string[] | null, cause: string, next_step: string,
- *   project?: string, instance?: string}} Finding
+ *   project?: string, instance?: string, warning_code?: string, entity_id?: string}} Finding
  * @typedef {{findings: Finding[] | null, checked_at: string}} Diagnosis
  * @typedef {{uuid: string, status: string, severity: string, type: string, last_message: string, first_seen_at: string,
- *   project: string, location: string, entity_url: string}} Warning
+ *   project: string, location: string, entity_url: string, code?: string, entity_id?: string}} Warning
  */
 
 /**

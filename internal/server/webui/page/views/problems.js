@@ -40,30 +40,30 @@ function containerRemedies(kind, item, repositories) {
   const { container: c, replica } = item;
   const log = linkButton(containerPage(c, "logs"), "Show log");
   switch (kind) {
-    case "crashed":
-    case "autostart":
+    case "instance_crashed":
+    case "instance_down":
       return [log, actionButton(start([item]))];
-    case "unhealthy":
+    case "instance_unhealthy":
       return [log, actionButton(restart([item]))];
-    case "restarts":
+    case "instance_restarted":
       return [log, actionButton(stop([item]))];
-    case "update":
+    case "update_rolled_back":
       return [log, actionButton(update(c))];
-    case "snapshot":
+    case "snapshot_failing":
       return linkButton(containerPage(c, "snapshots"), "Show snapshots");
     case "no-replica":
       return actionButton(protect(c));
-    case "failover":
-    case "freeze":
+    case "unprotected":
+    case "replica_freezes":
       return actionButton({ ...protect(c), verb: "Configure" });
-    case "replica":
+    case "replica_degraded":
       return replica && actionButton(needsTakeover(replica) ? promote([item]) : sync(c, replica));
-    case "difference":
+    case "replica_differed":
       return replica && actionButton(verify(c, replica));
     case "no-backup":
       if (repositories.length === 0 && isAdministrator()) return linkButton(pageURL("backups"), "Set up backups");
       return actionButton(schedule(item, repositories));
-    case "backup":
+    case "backup_failing":
     case "old-backup":
       return actionButton(backUp([item], repositories));
     default:
@@ -82,9 +82,9 @@ function remedies({ subject, kind, copy, movable }, { repositories, rollout }) {
     return [linkButton(pageURL("members"), "Show rollout"), rollout?.status === "paused" && actionButton(resumeRollout())];
   const evacuated = kind === "maintenance_long" && findMember(subject.name);
   if (evacuated) return actionButton(restoreMember(evacuated));
-  if (["repository", "no_data"].includes(kind)) return linkButton(pageURL("backups"), "Show backups");
+  if (["backup_repository", "no_data"].includes(kind)) return linkButton(pageURL("backups"), "Show backups");
   if (["too_few_voters", "no_slack", "no_quorum", "none_in_service"].includes(kind)) return linkButton(pageURL("members"), "Show members");
-  return subject.page && linkButton(subject.page, kind === "offline" ? "Show remedies" : `Show ${subject.type}`);
+  return subject.page && linkButton(subject.page, kind === "member_offline" ? "Show remedies" : `Show ${subject.type}`);
 }
 
 /**
