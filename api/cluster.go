@@ -209,8 +209,7 @@ type ClusterMemberJoinToken struct {
 	Fingerprint string   `json:"fingerprint" yaml:"fingerprint"`
 	Addresses   []string `json:"addresses" yaml:"addresses"`
 	Secret      string   `json:"secret" yaml:"secret"`
-	// ExpiresAt is zero in tokens of old servers. It is only for people: the cluster itself knows when the token
-	// expires.
+	// ExpiresAt is only for people: the cluster itself knows when the token expires.
 	ExpiresAt time.Time `json:"expires_at" yaml:"expires_at"`
 	// Mesh is nil unless the cluster has a mesh. Incus does not have this field.
 	Mesh *Mesh `json:"mesh,omitempty" yaml:"mesh,omitempty"`

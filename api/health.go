@@ -11,7 +11,7 @@ type MemberReport struct {
 	Name    string `json:"name" yaml:"name"`
 	ID      string `json:"id" yaml:"id"`
 	Address string `json:"address" yaml:"address"`
-	// Version is that of the protocol, and Build that of the daemon itself. The first builds report no Build.
+	// Version is that of the protocol, and Build that of the daemon itself.
 	Version string `json:"version" yaml:"version"`
 	Build   string `json:"build,omitempty" yaml:"build,omitempty"`
 	// CommandVersion is the highest version of the store's commands that the member can apply.
@@ -38,7 +38,7 @@ type MemberReport struct {
 	UnknownCaller string `json:"unknown_caller,omitempty" yaml:"unknown_caller,omitempty"`
 	// NeverSynced is true if the member has not caught up with any leader since its daemon started.
 	NeverSynced bool `json:"never_synced,omitempty" yaml:"never_synced,omitempty"`
-	// Voters has the names of the voters according to the member's log. Releases before 0.5.0 omit it.
+	// Voters has the names of the voters according to the member's log.
 	Voters []string `json:"voters,omitempty" yaml:"voters,omitempty"`
 	// Raft is nil while the replicated store is being opened.
 	Raft         *MemberRaft         `json:"raft" yaml:"raft"`
@@ -53,7 +53,6 @@ type MemberReport struct {
 	// Mesh is nil unless the member is part of a mesh.
 	Mesh *MeshMember `json:"mesh,omitempty" yaml:"mesh,omitempty"`
 	// RoundTripMS is the longest round trip between members that the member knows. The timeouts of its probes follow it.
-	// Releases before 0.5.0 omit it, and have fixed timeouts.
 	RoundTripMS *float64 `json:"round_trip_ms,omitempty" yaml:"round_trip_ms,omitempty"`
 	// Peers are the other members that this one has tried to reach. In a small cluster these are all; in a large one
 	// they are the voters, the stand-bys and the member that asked.
@@ -129,7 +128,7 @@ type MemberRaft struct {
 	// NoLeaderMS.
 	Leader     string `json:"leader" yaml:"leader"`
 	NoLeaderMS int64  `json:"no_leader_ms" yaml:"no_leader_ms"`
-	// ElectionTimeoutMS is the member's election timeout. Releases before 0.5.0 omit it.
+	// ElectionTimeoutMS is the member's election timeout.
 	ElectionTimeoutMS int64 `json:"election_timeout_ms,omitempty" yaml:"election_timeout_ms,omitempty"`
 }
 
@@ -260,7 +259,7 @@ type DiagnosedMember struct {
 	// Problem classifies the failure, and Detail is its message. Both are empty if there is a report.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty" yaml:"detail,omitempty"`
-	// Write is absent if the member has not reported, if too few voters have, or if the member's release precedes 0.5.0.
+	// Write is absent if the member has not reported, or if too few voters have.
 	Write *WriteCheck `json:"write,omitempty" yaml:"write,omitempty"`
 	// ClockOffsetMS is how far the member's clock is ahead of the diagnosing member's; null if unknown. ClockErrorMS is
 	// its margin of error.

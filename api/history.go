@@ -26,7 +26,7 @@ type UsageHistory struct {
 	// NetworkReceived and NetworkSent are in bytes per second.
 	NetworkReceived []*float32 `json:"network_received" yaml:"network_received"`
 	NetworkSent     []*float32 `json:"network_sent" yaml:"network_sent"`
-	// Unavailable names the members that have not answered, or whose release keeps no history. The series lack any time
+	// Unavailable names the members that have not answered. The series lack any time
 	// during which the instance ran there.
 	Unavailable []string `json:"unavailable,omitempty" yaml:"unavailable,omitempty"`
 }

@@ -75,9 +75,9 @@ type JoinReport struct {
 	Entities []JoinEntity `json:"entities"`
 	// Problems are all reasons why the server would be refused. It is empty if the server may join.
 	Problems []Error `json:"problems"`
-	// Addresses are the members' present addresses. An older member omits them.
+	// Addresses are the members' present addresses.
 	Addresses []string `json:"addresses,omitempty"`
-	// Leader is the member that leads the cluster. An older member omits it.
+	// Leader is the member that leads the cluster.
 	Leader JoinLeader `json:"leader,omitzero"`
 	// NewKey says that the server can solve the problem CertTaken by making itself a new key, and that nothing is
 	// lost by it.
@@ -89,7 +89,7 @@ type JoinReport struct {
 	// Offline is the ID of the member to replace if it is merely offline, and would resume its place by reconnecting.
 	Offline string `json:"offline,omitempty"`
 	// FormerMembers are the IDs of the members that the cluster has had, also before a restore. A server that knows one of
-	// them has belonged to this cluster. They are sent only for a replacement token, and an older member omits them.
+	// them has belonged to this cluster. They are sent only for a replacement token.
 	FormerMembers []string `json:"former_members,omitempty"`
 	// Mesh has the members that the server must reach over the cluster's mesh; nil if there is none.
 	Mesh *Mesh `json:"mesh,omitempty"`

@@ -32,28 +32,18 @@ type apartServer struct {
 
 func (t *remoteTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	var skipped []apartServer
-	var refused *http.Response // the first refusal that may really be about this client
 	body := req.Body
 	for {
 		resp, address, err := t.send(t.Transport, req, body)
-		if err != nil && refused != nil {
-			return refused, nil
-		}
 		if err != nil {
 			return nil, err
 		}
-		why, sure := apart(resp)
+		why := apart(resp)
 		if why == nil {
 			t.dialer.tell(skipped)
 			return t.retryWithQuorum(req, resp, address)
 		}
-		if !sure && refused == nil {
-			refused = resp
-		}
 		if body, err = again(req); err != nil || !t.dialer.leaveOut(address, why) {
-			if refused != nil {
-				return refused, nil
-			}
 			return resp, nil
 		}
 		skipped = append(skipped, apartServer{address, why})
@@ -114,23 +104,13 @@ type remoteConn struct {
 	address string
 }
 
-// apart returns why the server that has answered must be skipped; nil if it need not be. sure is true if the server
-// says itself that it takes no part in the cluster. An older server does not say it; it only refuses its clients. So
-// a client that is trusted nowhere asks all servers. This is done only for reads, because an attempt to use a token
-// would be counted several times.
-//
-// apart reads the body of the answer, and replaces it so that it can be read again.
-func apart(resp *http.Response) (why error, sure bool) {
-	sure = resp.Header.Get(api.HeaderOutcast) != ""
-	isRead := resp.Request.Method == http.MethodGet || resp.Request.Method == http.MethodHead
-	if !sure && (resp.StatusCode != http.StatusForbidden || !isRead) {
-		return nil, false
+// apart returns why the server that has answered takes no part in the cluster; nil if it does. It reads the body of such an
+// answer, and replaces it so that it can be read again.
+func apart(resp *http.Response) error {
+	if resp.Header.Get(api.HeaderOutcast) == "" {
+		return nil
 	}
-	why = peekRefusal(resp)
-	if why == nil || !sure && why.Error() != "not authorized" {
-		return nil, false
-	}
-	return why, sure
+	return peekRefusal(resp)
 }
 
 // leaveOut skips the server at address from then on. If there is no other server, it returns false, and the next

@@ -67,29 +67,6 @@ func TestServersWithoutPartInTheClusterAreLeftOut(t *testing.T) {
 	events.Close()
 }
 
-// An older server that was shut out does not say so, and does not know its clients any more.
-func TestNextServerIsAskedWhenOneDoesNotKnowTheClient(t *testing.T) {
-	pair := clienttest.Pair(t, nil)
-	old, first := served(t, pair)
-	old.Refuse("GET /1.0/cluster", 403, "not authorized", nil)
-	member, second := served(t, pair)
-	member.Reply("GET /1.0/cluster", api.Cluster{Enabled: true})
-	r := client.Remote{Name: "prod", Pinned: pair.Leaf, Addresses: []string{first, second}}
-	c := r.Client(client.Options{})
-	defer c.Close()
-	if cluster, _, err := c.Cluster(t.Context()); err != nil || !cluster.Enabled {
-		t.Errorf("got %+v, %v", cluster, err)
-	}
-	member.Refuse("GET /1.0/cluster", 403, "not authorized", nil)
-	if _, _, err := r.Client(client.Options{}).Cluster(t.Context()); !errors.Is(err, api.NotAuthorized) || err.Error() != "not authorized" {
-		t.Errorf("where nobody knows the client: %v", err)
-	}
-	r.Addresses[1] = clienttest.Refusing(t)
-	if _, _, err := r.Client(client.Options{}).Cluster(t.Context()); !errors.Is(err, api.NotAuthorized) {
-		t.Errorf("where nobody else answers: %v", err)
-	}
-}
-
 func TestErrorNamesAllServersWhenNoneCanAnswer(t *testing.T) {
 	pair := clienttest.Pair(t, nil)
 	server, first := removedServer(t, pair, api.MemberRemoved)

@@ -24,14 +24,14 @@ func (c *Client) CreateInstanceSnapshot(ctx context.Context, instance string, po
 }
 
 // CreateInstanceSnapshotWithVolumes is CreateInstanceSnapshot that includes the attached custom volumes. It fails with
-// api.NotImplemented if the server is too old, or is Incus.
+// api.NotImplemented if the server is Incus.
 func (c *Client) CreateInstanceSnapshotWithVolumes(ctx context.Context, instance string,
 	post api.InstanceSnapshotsPost) (*api.Operation, error) {
 	op, err := c.begin(ctx, http.MethodPost, post, "", "instances", instance, "snapshots-with-volumes")
 	if errors.Is(err, api.NotFound) {
 		if _, _, missing := c.Instance(ctx, instance); missing == nil {
 			return nil, api.Errorf(api.NotImplemented, "The server cannot include volumes in the snapshot of an instance").
-				WithHint("upgrade all members to incusd 0.4.0 or later, or stop the instance and snapshot each volume")
+				WithHint("stop the instance and snapshot each volume")
 		}
 	}
 	return op, err

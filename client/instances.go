@@ -126,7 +126,7 @@ func (c *Client) DeleteInstance(ctx context.Context, name string) (*api.Operatio
 	return c.begin(ctx, http.MethodDelete, nil, "", "instances", name)
 }
 
-// ForceDeleteInstance is DeleteInstance that interrupts the instance's exports. A server before 0.4.0 does not interrupt them.
+// ForceDeleteInstance is DeleteInstance that interrupts the instance's exports.
 func (c *Client) ForceDeleteInstance(ctx context.Context, name string) (*api.Operation, error) {
 	reply, err := c.Query(ctx, http.MethodDelete, c.path(url.Values{"force": {"1"}}, "instances", name), nil, "")
 	if err != nil {

@@ -26,7 +26,7 @@ func Preflight(ctx context.Context, dial DialFunc, address string, certificate *
 const dryRunTimeout = 5 * time.Minute
 
 // DryRunJoin returns what a join would do with the server's data, and all reasons why it would be refused. It changes nothing, and
-// keeps the token valid. A server before release 0.5.0 fails with api.NotFound.
+// keeps the token valid.
 func (c *Client) DryRunJoin(ctx context.Context, req api.JoinDryRunPost) (*api.JoinPlan, error) {
 	reply, err := c.query(ctx, dryRunTimeout, http.MethodPost, "/internal/cluster/join/dry-run", req, "")
 	if err != nil {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"incusd/api"
@@ -19,10 +18,6 @@ func (c *Client) ClusterMesh(ctx context.Context) (*api.ClusterMesh, error) {
 // leaves the mesh after a minute, unless it joins.
 func (c *Client) AcceptMeshInvitation(ctx context.Context, post api.MeshInvitationPost) ([]string, error) {
 	reply, err := c.Query(ctx, http.MethodPost, "/internal/cluster/mesh/invitation", post, "")
-	if errors.Is(err, api.NotFound) {
-		return nil, api.Errorf(api.UpgradeUnfinished, "The cluster has a mesh, which the joining server does not support").
-			WithHint("upgrade incusd on the joining server, then try again")
-	}
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ func (c *Client) ConfigurationKeys(ctx context.Context) ([]string, error) {
 	return c.configurationKeys(ctx, "server")
 }
 
-// InstanceConfigurationKeys is ConfigurationKeys for instances and profiles. An older server lists none.
+// InstanceConfigurationKeys is ConfigurationKeys for instances and profiles.
 func (c *Client) InstanceConfigurationKeys(ctx context.Context) ([]string, error) {
 	return c.configurationKeys(ctx, "instance")
 }

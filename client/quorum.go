@@ -83,8 +83,8 @@ func (d *remoteDialer) findQuorum(ctx context.Context, skip string) string {
 	return ""
 }
 
-// hasQuorum reports whether the server at address is a member of a cluster, and answers with current data. A release
-// that does not list the members would ignore api.StandInHeader too, so it does not count.
+// hasQuorum reports whether the server at address is a member of a cluster, and answers with current data. A server
+// that does not list the members, such as Incus, would ignore api.StandInHeader too, so it does not count.
 func (d *remoteDialer) hasQuorum(ctx context.Context, address string) bool {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+d.Addresses[0]+"/1.0/cluster", nil)
 	if err != nil {

@@ -55,7 +55,7 @@ type Remote struct {
 	// client; why has its answer.
 	LeftOut func(address string, why error)
 	// Members, if not nil, is called once with the addresses of all members of the cluster, as host:port. They come with the
-	// response to another request. A standalone or older server sends none, and neither does a member without a leader.
+	// response to another request. Incus and a standalone server send none, and neither does a member without a leader.
 	Members func(addresses []string)
 }
 

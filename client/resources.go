@@ -99,7 +99,7 @@ func (c *Client) CreateJoinToken(ctx context.Context, name string) (*JoinToken, 
 }
 
 // CreateWitnessToken is CreateJoinToken for a witness: a member that votes, and has no instances, storage pools, networks
-// or images. It fails with api.UpgradeUnfinished if a member does not support witnesses.
+// or images. It fails with api.UpgradeUnfinished if the server is Incus.
 func (c *Client) CreateWitnessToken(ctx context.Context, name string) (*JoinToken, error) {
 	return c.CreateMemberToken(ctx, api.ClusterMembersPost{ServerName: name, Witness: true})
 }
@@ -117,7 +117,7 @@ func (c *Client) CreateMemberToken(ctx context.Context, post api.ClusterMembersP
 	if err != nil {
 		return nil, err
 	}
-	// An older server ignores the fields that it does not know, and issues an ordinary token.
+	// Incus ignores the fields that it does not know, and issues an ordinary token.
 	var ignored string
 	switch endpoint, _ := op.Metadata["meshEndpoint"].(string); {
 	case post.Witness && op.Metadata["witness"] != true:
@@ -128,7 +128,7 @@ func (c *Client) CreateMemberToken(ctx context.Context, post api.ClusterMembersP
 		return joinToken(op)
 	}
 	_ = c.CancelOperation(ctx, op.ID) // nobody has seen its secret, and it expires
-	return nil, api.Errorf(api.UpgradeUnfinished, "The server does not support %s", ignored).WithHint("upgrade all members, then try again")
+	return nil, api.Errorf(api.UpgradeUnfinished, "The server does not support %s", ignored).WithHint("omit that option")
 }
 
 // issue requests a token and returns its operation. words name the kind of token in errors.

@@ -27,8 +27,8 @@ func socketBearer(r *http.Request) (token string, ok bool) {
 	return strings.TrimSpace(token), ok
 }
 
-// selectBearerProtocol accepts the subprotocol, without which a browser closes its WebSocket. The member that the browser
-// has connected to does so, because the member at the end of a forwarded stream may be too old.
+// selectBearerProtocol accepts the subprotocol, without which a browser closes its WebSocket. Only the member that
+// the browser has connected to does so, or a forwarded stream would have the header twice.
 func selectBearerProtocol(w http.ResponseWriter, r *http.Request, c *caller) {
 	if _, ok := socketBearer(r); ok && !c.forwarded {
 		w.Header().Set(headerSubprotocol, bearerProtocol)

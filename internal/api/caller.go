@@ -424,7 +424,7 @@ func (s *Server) onBehalf(r *http.Request, c caller) (caller, error) {
 	c.protocol = values[0]
 	c.username = r.Header.Get(headerForwardedUsername)
 	c.address = r.Header.Get(headerForwardedAddress)
-	c.originExpiry, _ = time.Parse(time.RFC3339, r.Header.Get(headerForwardedUntil)) // older builds do not send this header
+	c.originExpiry, _ = time.Parse(time.RFC3339, r.Header.Get(headerForwardedUntil)) // zero means "not known"
 	switch c.protocol {
 	case protocolUnix:
 		c.kind = Client // an administrator of another host

@@ -24,6 +24,6 @@ func (s *Server) leasesGet(c *call, _ peer.None) ([]string, error) {
 	if c.param(failover.Within) == failover.SinceBoot {
 		return s.cfg.Failover.Seen(), nil
 	}
-	within, _ := time.ParseDuration(c.param(failover.Within)) // older members send none
+	within, _ := time.ParseDuration(c.param(failover.Within)) // without one, Heard uses the default
 	return s.cfg.Failover.Heard(within), nil
 }

@@ -15,7 +15,6 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
-	"incusd/internal/trust"
 )
 
 const (
@@ -113,17 +112,13 @@ func (s *Server) proxy(c *call, m *state.Member) *httputil.ReverseProxy {
 		},
 		ModifyResponse: func(r *http.Response) error {
 			c.caller.record.Drop() // the other member has recorded the call
-			err := s.distrusted(m, r)
-			r.Header.Del("Date") // a page dates its bearer tokens by this header, and this member verifies them
-			return err
+			r.Header.Del("Date")   // a page dates its bearer tokens by this header, and this member verifies them
+			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
-			var refusal *api.Error
-			if !errors.As(err, &refusal) {
-				refusal = api.AsError(unreachable(m, err))
-				if r.Method != http.MethodGet && r.Method != http.MethodHead {
-					refusal = refusal.WithHint("%s; it may have received the request, so check the result before you retry", refusal.NextStep())
-				}
+			refusal := api.AsError(unreachable(m, err))
+			if r.Method != http.MethodGet && r.Method != http.MethodHead {
+				refusal = refusal.WithHint("%s; it may have received the request, so check the result before you retry", refusal.NextStep())
 			}
 			c.caller.record.End(api.OutcomeUnknown)
 			s.fail(w, r, refusal)
@@ -142,26 +137,6 @@ func (c *call) behalf() http.Header {
 	h.Set(headerAuthenticated, "true")
 	h.Set(headerForwardedUntil, c.caller.until().Format(time.RFC3339)) // the zero time means "not known"
 	return h
-}
-
-// distrusted explains a refusal by m that is about this member and not about the caller. Members of an earlier
-// version refuse everything from a member whose certificate is not valid by their clock.
-func (s *Server) distrusted(m *state.Member, r *http.Response) error {
-	there, err := http.ParseTime(r.Header.Get("Date"))
-	if r.StatusCode != http.StatusForbidden || err != nil {
-		return nil
-	}
-	own, ok := s.self(s.cfg.Store.Local())
-	if !ok {
-		return nil
-	}
-	cert, err := trust.ParseCertificate(own.Certificate)
-	if err != nil || !there.Before(cert.NotBefore) && !there.After(cert.NotAfter) {
-		return nil
-	}
-	return api.Errorf(api.Unavailable, "Cluster member %q rejects requests forwarded by %q: the certificate of %q is valid from %s to %s, but the time on %q is %s",
-		m.Name, own.Name, own.Name, cert.NotBefore.Format(time.DateOnly), cert.NotAfter.Format(time.DateOnly), m.Name, there.Format(time.DateOnly)).
-		WithHint("connect to %s directly; incus cluster doctor checks clocks and certificates", m.Name)
 }
 
 // unreachable returns the error about a member that did not answer.

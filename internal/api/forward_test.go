@@ -6,34 +6,28 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
-	"time"
-
-	"incusd/api"
 )
 
 // distrustingMember answers like a member that does not know the member which forwards the request.
-type distrustingMember struct{ clock time.Time }
+type distrustingMember struct{}
 
-func (p distrustingMember) RoundTrip(r *http.Request) (*http.Response, error) {
+func (distrustingMember) RoundTrip(r *http.Request) (*http.Response, error) {
 	const untrustedClients = `{"type":"sync","status_code":200,"metadata":{"auth":"untrusted"}}`
 	const refusal = `{"type":"error","error":"not authorized","error_code":403}`
-	w := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Date": {p.clock.UTC().Format(http.TimeFormat)}}, Body: io.NopCloser(strings.NewReader(untrustedClients)), Request: r}
+	w := &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(untrustedClients)), Request: r}
 	if r.Header.Get("X-Incus-authenticated") != "" {
 		w.StatusCode, w.Body = http.StatusForbidden, io.NopCloser(strings.NewReader(refusal))
 	}
 	return w, nil
 }
 
-// A member of an earlier version takes this one for an untrusted client, because this one's certificate is not valid by
-// date. Its answer for untrusted clients must not be passed on to the caller.
+// A member that does not know this one takes it for an untrusted client.
 func TestAnswerForUntrustedClientsIsNotPassedOn(t *testing.T) {
 	b := newCluster(t, "node1", "node2")
 	get := request{method: "GET", path: "/1.0?target=node2"}
-	b.setPeer("node2", distrustingMember{time.Now().AddDate(20, 0, 0)})
-	wantRefusal(t, b.do(get), http.StatusServiceUnavailable, api.Unavailable, `rejects requests forwarded by "node1": the certificate of "node1" is valid from`)
-	b.setPeer("node2", distrustingMember{time.Now()})
+	b.setPeer("node2", distrustingMember{})
 	if w := b.do(get); w.Code != http.StatusForbidden {
-		t.Errorf("a refusal of the caller became %d %s", w.Code, w.Body)
+		t.Errorf("the refusal became %d %s", w.Code, w.Body)
 	}
 }
 

@@ -71,7 +71,7 @@ func (s *Server) instanceSnapshotsPost(c *call, view *raftstore.View, i *state.I
 }
 
 // instanceSnapshotsWithVolumesPost also takes the attached custom volumes: POST /1.0/instances/NAME/snapshots-with-volumes. It is
-// a route because an older server would ignore a field.
+// a route because Incus would ignore a field.
 func (s *Server) instanceSnapshotsWithVolumesPost(c *call, view *raftstore.View, i *state.Instance,
 	post api.InstanceSnapshotsPost) (reply, error) {
 	return s.createSnapshot(c, view, i, post, true)

@@ -86,12 +86,10 @@ func (s *Server) collectStates(
 		all = s.cfg.Instances.Status.States(ctx, ids, detail)
 	}
 	query := url.Values{"usage": {strconv.FormatBool(detail != instances.StatusOnly)}}
-	if detail == instances.WithAddresses { // an older member sends the whole usage
+	if detail == instances.WithAddresses {
 		query.Set("summary", "true")
 	}
-	if len(ids) == 1 {
-		query.Set("id", ids[0])
-	} else if len(ids) <= maxStateIDs { // release 0.2.0 ignores this parameter, and sends all
+	if len(ids) <= maxStateIDs {
 		query["ids"] = ids
 	}
 	owners := slices.DeleteFunc(responsive(), func(m *state.Member) bool { return !ownsAny(m.ID, rows) })
@@ -108,5 +106,6 @@ func (s *Server) statesGet(c *call, _ peer.None) (map[string]api.InstanceState, 
 		return nil, err
 	}
 	query := c.URL.Query()
-	return s.cfg.Instances.Status.States(c.Context(), slices.Concat(query["id"], query["ids"]), detailOf(usage, query.Has("summary"))), nil
+	ids := slices.Concat(query["id"], query["ids"]) // release 0.5.0 sends a single one as id
+	return s.cfg.Instances.Status.States(c.Context(), ids, detailOf(usage, query.Has("summary"))), nil
 }

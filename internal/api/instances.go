@@ -198,7 +198,7 @@ func (s *Server) instancePersist(c *call, _ *raftstore.View, i *state.Instance, 
 
 // instanceForget drops an instance's record and leaves its root volume: DELETE /1.0/instances/NAME/record. Only an
 // administrator may, because the volume no longer counts towards any limit. It is not a parameter of instanceDelete,
-// since an older server would ignore that and delete the volume.
+// since Incus would ignore that and delete the volume.
 func (s *Server) instanceForget(c *call) (reply, error) {
 	view, i, err := s.findRecord(c)
 	if err != nil {

@@ -72,7 +72,7 @@ func (s *Server) memberStatePost(c *call) (reply, error) {
 }
 
 // evacuationGet plans the evacuation of a member: GET /internal/cluster/members/NAME/evacuation. It is not a parameter of
-// memberStatePost, because an older server would ignore that and evacuate.
+// memberStatePost, because Incus would ignore that and evacuate.
 func (s *Server) evacuationGet(c *call, view *raftstore.View, m *state.Member) (reply, error) {
 	if mover, err := s.evacuatingMember(c, view, m, c.param("mode")); err != nil {
 		return reply{}, err

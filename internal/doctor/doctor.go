@@ -68,7 +68,6 @@ func (d *Doctor) diagnose(ctx context.Context, view *raftstore.View, withDigests
 		return d.diagnoseStandalone(ctx, view)
 	}
 	e := evidenceOf(view, d.cfg.Now(), d.cfg.ID(), d.examine(ctx, view))
-	e.RoundTrip = d.cfg.RoundTrip()
 	if findings.MayCommit(e) { // otherwise each change would wait for a leader
 		d.checkWrites(ctx, view, e.Members)
 	}

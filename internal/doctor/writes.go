@@ -43,24 +43,20 @@ func (d *Doctor) checkWrites(ctx context.Context, view *raftstore.View, members 
 	var wg sync.WaitGroup
 	for i, m := range members {
 		if row, ok := view.Member(m.ID); ok && m.Report != nil {
-			wg.Go(func() { members[i].Write = d.checkWriteOf(ctx, row) })
+			wg.Go(func() { members[i].Write = new(d.checkWriteOf(ctx, row)) })
 		}
 	}
 	wg.Wait()
 }
 
-// checkWriteOf returns nil if the member's release has no WriteEndpoint.
-func (d *Doctor) checkWriteOf(ctx context.Context, m *state.Member) *api.WriteCheck {
+func (d *Doctor) checkWriteOf(ctx context.Context, m *state.Member) api.WriteCheck {
 	if m.ID == d.cfg.ID() {
-		return new(d.CheckWrite(ctx))
+		return d.CheckWrite(ctx)
 	}
 	began := time.Now()
 	check, err := WriteEndpoint.Call(ctx, d.cfg.Peer, m, peer.None{})
-	switch {
-	case errors.Is(err, api.NotFound):
-		return nil
-	case err != nil:
-		return new(writeCheckOf(err, time.Since(began)))
+	if err != nil {
+		return writeCheckOf(err, time.Since(began))
 	}
-	return &check
+	return check
 }

@@ -131,7 +131,7 @@ func problemsIn(view *state.View, ends trust.Ends, now time.Time) []state.Proble
 			seen = append(seen, state.Problem{Type: state.WarnOffline, Member: m.ID, Severity: api.WarningLow, Message: offlineMessage(m)})
 		}
 		certificate(state.Problem{Type: state.WarnMemberCertificate, Member: m.ID}, "The certificate of "+m.Name, m.Certificate,
-			"the other members reject the requests that it forwards")
+			"programs that check the validity period reject it")
 	}
 	seen = append(seen, unavailable(view, state.EntityPool, state.WarnPool)...)
 	seen = append(seen, unavailable(view, state.EntityNetwork, state.WarnNetwork)...)

@@ -36,7 +36,7 @@ func (d *diagnosis) notYetValidStep(m Member, c api.MemberCertificate) string {
 func (d *diagnosis) certificate(m Member, c api.MemberCertificate, now time.Time) {
 	what, members := "The certificate of "+m.Name, []string{m.Name}
 	next := fmt.Sprintf("its daemon renews it automatically unless the clocks differ; the log of %s shows why renewal failed", m.Name)
-	effect := "members running an older version reject the requests that it forwards"
+	effect := "programs that check the validity period reject it"
 	if c.Kind == api.ClusterCertificate {
 		what, members = "The cluster's certificate", nil
 		next = "replace it: incus cluster update-certificate CERT KEY; " +

@@ -32,7 +32,7 @@ func healthy(n int) *Evidence {
 	for i := range e.Members {
 		m := &e.Members[i]
 		m.Report = &api.MemberReport{
-			Name: m.Name, ID: m.ID, Address: m.Address, Version: "7.3", CommandVersion: 1, Time: now,
+			Name: m.Name, ID: m.ID, Address: m.Address, Version: "7.3", Build: "1.1.0", CommandVersion: 1, Time: now,
 			Raft: &api.MemberRaft{State: "follower", Term: 4, LastIndex: 5000, CommitIndex: 5000, AppliedIndex: 5000, Leader: "m1"},
 			Disk: api.MemberDisk{Writes: 100, P50MS: 1, P99MS: 5, MaxMS: 9, FreeBytes: 50 << 30, TotalBytes: 100 << 30},
 			Certificates: []api.MemberCertificate{
@@ -235,14 +235,6 @@ var cases = []struct {
 		[]string{"error write_failed m3"}, []string{"no cause was found", "the disk of m3"},
 	},
 	{
-		"an older member makes no test change", 3,
-		func(e *Evidence) {
-			e.wrote()
-			e.member("m2").Write = nil
-		},
-		nil, nil,
-	},
-	{
 		"the reports were made during an election", 3,
 		func(e *Evidence) {
 			e.leaderless(time.Second)
@@ -265,25 +257,6 @@ var cases = []struct {
 			e.member("m2").Report.Disk.StalledMS = 5000
 		},
 		[]string{"error disk_hangs m2", "error write_failed m2"}, []string{"fix the errors above"},
-	},
-	{
-		"an older member gives up on a slow link", 3,
-		func(e *Evidence) {
-			e.RoundTrip = 300 * time.Millisecond
-			e.broken("m2", "m3", api.ReachSilent)
-			e.probe("m2", "m3").TookMS = 700
-		},
-		nil, nil,
-	},
-	{
-		"a link is blocked on a slow network", 3,
-		func(e *Evidence) {
-			e.RoundTrip = 300 * time.Millisecond
-			e.broken("m2", "m3", api.ReachTimeout)
-			e.probe("m2", "m3").TookMS = 700
-			e.member("m2").Report.RoundTripMS = new(1.0)
-		},
-		[]string{"error one_way m3 m2"}, nil,
 	},
 	{
 		"large packets to one member are lost", 3,
@@ -543,8 +516,8 @@ var cases = []struct {
 		func(e *Evidence) {
 			e.member("m2").Report.Build, e.member("m2").Report.CommandVersion = "1.2.0", 2
 		},
-		[]string{"warning command_version m1 m3", "notice versions_differ m2 m1 m3"},
-		[]string{"m1 and m3 support only command version 1, and other members version 2", "1.2.0 on m2; unnumbered on m1 and m3", "upgrade m1 and m3"},
+		[]string{"warning command_version m1 m3", "notice versions_differ m1 m3 m2"},
+		[]string{"m1 and m3 support only command version 1, and other members version 2", "1.1.0 on m1 and m3; 1.2.0 on m2", "upgrade m1 and m3"},
 	},
 	{
 		"a slow disk", 3,
@@ -1126,16 +1099,6 @@ func TestEveryCodeIsFoundInSomeCase(t *testing.T) {
 	}
 	for code := range seen {
 		t.Errorf("%s is found, and not in Codes", code)
-	}
-}
-
-func TestMemberOfAnOlderReleaseGetsANoteAboutItsWrites(t *testing.T) {
-	e := healthy(3)
-	e.wrote()
-	e.member("m2").Write = nil
-	notes := slices.DeleteFunc(Notes(*e), func(f api.Finding) bool { return Code(f.Code) != WriteUnchecked })
-	if len(notes) != 1 || !slices.Equal(notes[0].Members, []string{"m2"}) || len(Diagnose(*e)) > 0 {
-		t.Errorf("notes %+v, findings %+v", notes, Diagnose(*e))
 	}
 }
 

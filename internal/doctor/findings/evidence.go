@@ -17,8 +17,6 @@ type Evidence struct {
 	Exclusion api.Reason
 	// Clustered is false for a standalone server.
 	Clustered bool
-	// RoundTrip is the longest round trip between members that By knows.
-	RoundTrip time.Duration
 	// TargetVoters is the desired number of voters.
 	TargetVoters int
 	Members      []Member

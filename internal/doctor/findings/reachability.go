@@ -19,19 +19,13 @@ func newDiagnosis(e Evidence) *diagnosis {
 	}
 	for _, m := range d.reported() {
 		for _, p := range m.Report.Peers {
-			if to, _ := d.member(p.Name); !onlySlow(m, p.Problem) && !onlySlow(to, p.Problem) && !d.gaveUpEarly(m, p) {
+			if to, _ := d.member(p.Name); !onlySlow(m, p.Problem) && !onlySlow(to, p.Problem) {
 				d.probes[link{m.Name, p.Name}] = p
 			}
 		}
 	}
 	d.findNarrowLinks()
 	return d
-}
-
-// gaveUpEarly reports whether a probe has timed out only because the older release of m ignores the round trip.
-func (d *diagnosis) gaveUpEarly(m Member, p api.PeerReach) bool {
-	const roundTrips = 4 // three to connect, and one to spare
-	return m.Report.RoundTripMS == nil && isTimeoutProblem(p.Problem) && p.TookMS > 0 && milliseconds(p.TookMS) < roundTrips*d.RoundTrip
 }
 
 // reachedBy returns the members that reach m, in the order of the members.

@@ -1,22 +1,19 @@
 package findings
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/shared/buildinfo"
 )
 
 func (d *diagnosis) versions() {
 	byVersion := make(map[string][]string)
 	oldest, newest := 0, 0
 	for i, m := range d.reported() {
-		version := cmp.Or(m.Report.Build, buildinfo.Unnumbered)
-		byVersion[version] = append(byVersion[version], m.Name)
+		byVersion[m.Report.Build] = append(byVersion[m.Report.Build], m.Name)
 		if i == 0 {
 			oldest = m.Report.CommandVersion
 		}

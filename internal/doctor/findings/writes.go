@@ -64,19 +64,11 @@ func uncheckedWrites(e Evidence) []api.Finding {
 		return nil
 	}
 	d := newDiagnosis(e)
-	var older, slow []string
+	var slow []string
 	for _, m := range e.Members {
-		switch {
-		case m.Write != nil:
-		case m.Report != nil:
-			older = append(older, m.Name)
-		case onlySlow(m, m.Problem): // any other missing report is a finding
+		if m.Report == nil && onlySlow(m, m.Problem) { // any other missing report is a finding
 			slow = append(slow, m.Name)
 		}
-	}
-	if len(older) > 0 {
-		d.add(api.SeverityNotice, WriteUnchecked, older,
-			fmt.Sprintf("No test change was made through %s: releases before 0.5.0 cannot make one", list(older)), "finish the upgrade")
 	}
 	if len(slow) > 0 {
 		d.add(api.SeverityNotice, WriteUnchecked, slow,

@@ -8,7 +8,7 @@ import (
 	"incusd/internal/peer"
 )
 
-// Endpoint is where a member serves Recorder.Read. Members before release 0.5.0 lack it.
+// Endpoint is where a member serves Recorder.Read.
 var Endpoint = peer.Post[Query, Part]("/internal/history")
 
 // A Query selects the period of a subject that ends at a time. All members get the same time, so their steps match.

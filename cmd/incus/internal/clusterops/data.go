@@ -12,7 +12,7 @@ import (
 )
 
 // DataOf returns the instances and volumes of the named member, or the resources of the server itself if name is empty.
-// The result is empty if the server is too old to list them, or has no such member; the command then reports the latter.
+// The result is empty if the server is Incus, or has no such member; the command then reports the latter.
 func DataOf(ctx context.Context, c *client.Client, name string) (*api.MemberData, error) {
 	data, err := c.MemberData(ctx, name)
 	if errors.Is(err, api.NotFound) || errors.Is(err, api.MemberNotFound) {

@@ -82,7 +82,7 @@ func (d *Dialogue) withPort(text string) string {
 // tryAddress asks the daemon, which may have another network and another /etc/hosts than this process.
 func (d *Dialogue) tryAddress(ctx context.Context, address string) (*api.AddressTrial, error) {
 	trial, err := d.client.TryAddress(ctx, address)
-	if errors.Is(err, api.NotFound) { // an older daemon, or Incus
+	if errors.Is(err, api.NotFound) { // Incus
 		return &api.AddressTrial{}, nil
 	}
 	return trial, err

@@ -2,7 +2,6 @@ package preseed
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -30,7 +29,7 @@ func DryRun(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error
 	return nil
 }
 
-// Plan has the server check a join.
+// Plan has the server check a join. A server that would ignore keep_data, and delete its volumes, fails with api.NotFound.
 func (p *Preseed) Plan(ctx context.Context, a *cli.App, c *client.Client, req api.JoinDryRunPost) (*api.JoinPlan, error) {
 	undo, err := (&Preseed{Config: MergeConfig(p.Config, nil)}).listenOnWildcard(ctx, c)
 	if err != nil {
@@ -39,10 +38,6 @@ func (p *Preseed) Plan(ctx context.Context, a *cli.App, c *client.Client, req ap
 	plan, err := c.DryRunJoin(ctx, req)
 	if undoErr := undo(); undoErr != nil {
 		a.Warnf("this server still listens on all its addresses: %v", undoErr)
-	}
-	if errors.Is(err, api.NotFound) { // such a daemon would ignore keep_data, and delete its volumes
-		return nil, api.Errorf(api.VersionTooOld, "This server's daemon is too old to plan a join, or to keep its data in one").
-			WithHint("upgrade it to release 0.5.0 or later, and restart it")
 	}
 	return plan, err
 }

@@ -80,9 +80,7 @@ func showLog(ctx context.Context, a *cli.App, flags logFlags, args []string) err
 	}
 	c = c.WithFilter(expression)
 	log, err := c.AuditLog(ctx, 0, false)
-	if errors.Is(err, api.NotFound) {
-		return api.Errorf(api.NotImplemented, "This server has no audit log").WithHint("upgrade the server; incus version shows its build")
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	entries := slices.DeleteFunc(log.Entries, func(e api.AuditEntry) bool { return e.Time.Before(since) })

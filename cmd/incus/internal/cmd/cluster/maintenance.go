@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -110,12 +109,7 @@ func printRemarks(a *cli.App, ended *api.Operation) {
 func (o *maintenanceOptions) printPlan(cmd *cobra.Command, a *cli.App, c *client.Client, name string) error {
 	flags := listing.Flags{Format: o.format, Columns: "enatr", Command: cmd}
 	return listing.Show(a, flags, planColumns(), func() ([]api.ClusterEvacuationStep, error) {
-		steps, err := c.EvacuationPlan(cmd.Context(), name, o.mode)
-		if errors.Is(err, api.NotFound) {
-			err = api.Errorf(api.NotImplemented, "The server cannot plan an evacuation; nothing was changed").
-				WithHint("upgrade it, or connect to an upgraded member")
-		}
-		return steps, err
+		return c.EvacuationPlan(cmd.Context(), name, o.mode)
 	})
 }
 

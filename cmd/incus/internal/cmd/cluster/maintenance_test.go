@@ -56,7 +56,7 @@ func TestDryRunPrintsThePlanAndChangesNothing(t *testing.T) {
 		t.Errorf("it printed %q", got)
 	}
 	s.Refuse(route, 404, "not found", nil)
-	for args, want := range map[string]string{"--dry-run": "The server cannot plan an evacuation", "--format=csv": "--format requires --dry-run"} {
+	for args, want := range map[string]string{"--dry-run": "not found", "--format=csv": "--format requires --dry-run"} {
 		if s.Run("", "cluster", "evacuate", "node1", "--force", args) || !strings.Contains(s.Stderr.String(), want) {
 			t.Errorf("with %s it printed %q", args, &s.Stderr)
 		}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -39,9 +38,6 @@ func meshCommand(a *cli.App) *cobra.Command {
 				return err
 			}
 			mesh, err := c.ClusterMesh(cmd.Context())
-			if errors.Is(err, api.NotFound) {
-				return api.Errorf(api.NotImplemented, "The server does not support a mesh").WithHint("upgrade all members, then try again")
-			}
 			if err != nil {
 				return err
 			}

@@ -2,7 +2,6 @@ package cluster_test
 
 import (
 	"encoding/json"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -66,8 +65,6 @@ func TestMeshSaysHowToEnableIt(t *testing.T) {
 	if got := s.MustRun(t, "", "cluster", "mesh", "-f", "yaml"); !strings.HasPrefix(got, "enabled: false\n") {
 		t.Errorf("got %q", got)
 	}
-	s.Refuse("GET /1.0/cluster/mesh", http.StatusNotFound, "not found", nil)
-	s.MustFail(t, "Error: The server does not support a mesh\nHint: upgrade all members, then try again\n", "", "cluster", "mesh")
 }
 
 func TestTokenWithAnAddressNeedsAServerThatKnowsIt(t *testing.T) {
@@ -78,7 +75,7 @@ func TestTokenWithAnAddressNeedsAServerThatKnowsIt(t *testing.T) {
 		s, args := clitest.Clustered(t), []string{"cluster", command, "goldA", "--address", "203.0.113.7"}
 		op := clitest.LoadJSON[map[string][]api.Operation](t, "query-operations.out")["cancelled"][0]
 		s.ReplyAsync("POST /1.0/cluster/members", op)
-		s.MustFail(t, "Error: The server does not support a mesh\nHint: upgrade all members, then try again\n", "", args...)
+		s.MustFail(t, "Error: The server does not support a mesh\nHint: omit that option\n", "", args...)
 		s.Body(t, "DELETE /1.0/operations/"+op.ID)
 
 		op.Metadata["meshEndpoint"] = "203.0.113.7"

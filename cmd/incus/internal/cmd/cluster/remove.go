@@ -99,7 +99,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-// printPromotions names the instances of a member that a forced removal keeps. An older server has no replicas to list.
+// printPromotions names the instances of a member that a forced removal keeps. Incus has no replicas to list.
 func printPromotions(ctx context.Context, a *cli.App, c *client.Client, member string) {
 	replicas, _ := c.Replicas(ctx, true)
 	heading := "Except for these instances and their attached volumes, which are promoted from their replicas:\n"
@@ -124,9 +124,6 @@ func emptyMember(ctx context.Context, a *cli.App, c *client.Client, name string)
 	switch {
 	case errors.Is(err, api.MemberNotFound):
 		return nil // the removal says so, or knows the member as one that a restore has dropped
-	case errors.Is(err, api.NotFound):
-		return api.Errorf(api.NotImplemented, "A cluster member is too old for --evacuate; nothing was changed").
-			WithHint("upgrade all members, or run: incus cluster evacuate %[1]s, then incus cluster remove %[1]s", name)
 	case err != nil:
 		return err
 	}

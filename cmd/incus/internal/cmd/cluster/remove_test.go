@@ -35,7 +35,7 @@ func TestRemovalWithEvacuateNeverFallsBackToAnotherKind(t *testing.T) {
 	s.Reply("DELETE /1.0/cluster/members/node2", nil)
 	for args, want := range map[string]string{
 		"cluster remove node2 --evacuate --force --yes": "cannot be combined with --force",
-		"cluster remove node2 --evacuate":               "too old for --evacuate; nothing was changed",
+		"cluster remove node2 --evacuate":               "not found",
 	} {
 		if s.Run("", strings.Fields(args)...) || !strings.Contains(s.Stderr.String(), want) {
 			t.Errorf("incus %s: %s", args, &s.Stderr)

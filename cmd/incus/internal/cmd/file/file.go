@@ -378,7 +378,7 @@ func writeFile(files *sftp.Client, remotePath string, from io.Reader, o attrs) e
 	return storeFile(files, remotePath, from, o, canSync(files))
 }
 
-// canSync is false for Incus and for earlier releases.
+// canSync is false for a server whose SFTP lacks the extension, such as Incus.
 func canSync(files *sftp.Client) bool {
 	_, ok := files.HasExtension("fsync@openssh.com")
 	return ok

@@ -79,7 +79,7 @@ func tailConsoleLog(ctx context.Context, a *cli.App, c *client.Client, name, tai
 		return err
 	}
 	if !slices.Contains(server.APIExtensions, "console_log_tail") {
-		return api.Errorf(api.NotImplemented, "The server is too old for --tail").WithHint("omit the flag, or upgrade the server")
+		return api.Errorf(api.NotImplemented, "The server does not support --tail").WithHint("omit the flag")
 	}
 	if follow {
 		return followConsoleLog(ctx, a, c, name, &lines)

@@ -143,14 +143,17 @@ func (m *remoteMove) checkVolumes(ctx context.Context) error {
 		WithHint("stop the instance, make sure that the target has a current copy of that volume, and add -d %s,source=%s", disks[0], source)
 }
 
-// warnUnverified warns of a source that cannot verify every part of a running instance's move.
+// warnUnverified warns of a source that cannot verify the copy of a running instance, which is Incus. It refuses an old incusd.
 func (m *remoteMove) warnUnverified(ctx context.Context) error {
 	server, _, err := m.Source.Server(ctx)
-	if err == nil && !slices.Contains(server.APIExtensions, "migration_verify") {
-		m.app.Warnf("the source runs an earlier release, which may not verify the copy of a running instance; to avoid that, upgrade it, " +
-			"or stop the instance before its move")
+	if err != nil || slices.Contains(server.APIExtensions, "migration_verify") {
+		return err
 	}
-	return err
+	if err := cli.RefuseOldServer(ctx, m.Source); err != nil {
+		return err
+	}
+	m.app.Warnf("the source does not verify the copy of a running instance; to avoid that, stop the instance before its move")
+	return nil
 }
 
 // checkRestartable rejects a running instance that would start on neither side, or on outdated copies of its volumes.

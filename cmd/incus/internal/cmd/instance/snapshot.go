@@ -97,9 +97,9 @@ func createSnapshot(ctx context.Context, a *cli.App, c *client.Client, instance 
 		begin = c.CreateInstanceSnapshotWithVolumes
 	}
 	if reuse && post.Name != "" && !post.Stateful { // the server refuses a stateful one, which must not cost the old one
-		if withVolumes { // neither must a server that lacks the call. One that has it rejects the name, and does nothing.
+		if withVolumes { // neither must Incus, which lacks the call. incusd rejects the name, and does nothing.
 			_, err := begin(ctx, instance, api.InstanceSnapshotsPost{Name: "/"})
-			if errors.Is(err, api.NotImplemented) || errors.Is(err, api.UpgradeUnfinished) {
+			if errors.Is(err, api.NotImplemented) {
 				return "", err
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,7 +55,7 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, fla
 			}
 			return awaitSwitchover(ctx, a, c, op, r)
 		}
-		if !isOwnerUnreachable(err, r) {
+		if !errors.Is(err, api.NotForwarded) { // the leader declares an unreachable owner offline only after a while
 			return err
 		}
 		if r, err = c.Replica(ctx, name); err != nil { // the attempt has taken time
@@ -77,16 +76,6 @@ func awaitSwitchover(ctx context.Context, a *cli.App, c *client.Client, op *api.
 	}
 	a.Infof("Instance %s switched over from %s to %s%s", r.Instance, r.Owner, r.Holder, outcome)
 	return nil
-}
-
-// isOwnerUnreachable reports whether a switchover has failed because its request could not be forwarded. The leader declares a
-// member offline only after a while.
-func isOwnerUnreachable(err error, r *api.Replica) bool {
-	if errors.Is(err, api.NotForwarded) {
-		return true
-	}
-	// Release 0.3.0 sends no detail.
-	return errors.Is(err, api.MemberOffline) && strings.HasPrefix(api.AsError(err).Message, fmt.Sprintf("Cluster member %q is ", r.Owner))
 }
 
 func takeOver(ctx context.Context, a *cli.App, c *client.Client, r *api.Replica, flags promoteFlags) error {

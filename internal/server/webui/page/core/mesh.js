@@ -1,6 +1,6 @@
 // The encrypted network between the members.
 
-import { asAPIError, get } from "./api.js";
+import { get } from "./api.js";
 import { cluster, isAdministrator, isClustered } from "./cluster.js";
 import { useResource } from "./resource.js";
 
@@ -13,9 +13,8 @@ import { useResource } from "./resource.js";
 
 const meshURL = "/1.0/cluster/mesh";
 
-/** @returns {Promise<Mesh>} an older member has no mesh, and does not know the URL */
-const loadMesh = () =>
-  get(meshURL).catch((error) => (asAPIError(error).status === 404 ? { enabled: false, members: [] } : Promise.reject(error)));
+/** @returns {Promise<Mesh>} */
+const loadMesh = () => get(meshURL);
 
 /** useMesh has no value unless the client administers a cluster. Each load asks every member about every other one. */
 export function useMesh() {

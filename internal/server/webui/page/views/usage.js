@@ -74,7 +74,6 @@ function liveGraphs(samples) {
 function Recorded({ url, period }) {
   /** @type {import("../core/resource.js").Resource<UsageHistory>} */
   const resource = useResource({ ...urlSource(`${url}&period=${period}`, 30), ignoresEvents: true });
-  if (resource.error?.status === 404) return note("The member's release keeps no history. It begins with the upgrade to 0.5.0.");
   return loaded(resource, (h) => {
     const times = h.memory.map((_, n) => Date.parse(h.start) / 1000 + n * h.step_seconds);
     const isEmpty = h.memory.every((value) => value === null);
@@ -82,7 +81,7 @@ function Recorded({ url, period }) {
       isEmpty ? note(`No usage was recorded in the last ${period}.`) : graphs(times, times.length * h.step_seconds, h),
       !isEmpty && url.includes("/instances/") && note("On ZFS, most writes count for the member and not for the container."),
       h.unavailable &&
-        note(`Any time on these members is missing, because they are unreachable or not upgraded: ${h.unavailable.join(", ")}.`),
+        note(`Any time on these members is missing, because they are unreachable: ${h.unavailable.join(", ")}.`),
     ];
   });
 }

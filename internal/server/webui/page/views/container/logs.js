@@ -104,7 +104,7 @@ function Followed({ url }) {
       controller.abort();
     };
   }, [url]);
-  // A member of release 0.3.0, or a proxy without WebSockets, can send only the stored log.
+  // A proxy without WebSockets can send only the stored log.
   const log = failure && !text ? html`<${Stored} url=${url} />` : html`<${LogText} text=${text} />`;
   return html`${failure && notice("doubt", `The log is no longer followed. ${failure}`)}${log}`;
 }
