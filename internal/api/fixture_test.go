@@ -242,6 +242,8 @@ func newFakeDaemon() *fakeDaemon {
 func (d *fakeDaemon) Started() <-chan struct{} { return d.started }
 func (d *fakeDaemon) Ready() <-chan struct{}   { return d.ready }
 
+func (d *fakeDaemon) CheckFormat(context.Context) error { return nil }
+
 func (d *fakeDaemon) Stopping() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

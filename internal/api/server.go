@@ -226,6 +226,9 @@ func (e *endpoint) answer(w http.ResponseWriter, r *http.Request) (reply, error)
 		}
 		return s.recorded(route, newCall(route, r, who), func() (reply, error) { return reply{}, err })
 	}
+	if err := s.refuseOutdated(route, r, &who); err != nil {
+		return reply{}, err
+	}
 	s.cfg.Log.LogAttrs(r.Context(), slog.LevelDebug, "request", slog.String("method", r.Method), slog.String("path", r.URL.Path),
 		slog.String("caller", who.kind.String()))
 	s.tellMembers(w, r, &who)

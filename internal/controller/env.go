@@ -72,3 +72,18 @@ func (e Env) ReadWithin(ctx context.Context, timeout time.Duration) (*raftstore.
 	defer cancel()
 	return e.Store.Read(ctx)
 }
+
+// AwaitFormat blocks until the local view has a format on which services run. It returns false if ctx ends first.
+func (e Env) AwaitFormat(ctx context.Context) bool {
+	for {
+		view := e.Store.Local()
+		if view.CommandVersion() >= state.MinCommandVersion {
+			return true
+		}
+		select {
+		case <-view.WatchMembers():
+		case <-ctx.Done():
+			return false
+		}
+	}
+}

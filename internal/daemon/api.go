@@ -16,6 +16,8 @@ func (c control) Started() <-chan struct{} { return c.daemon.started }
 
 func (c control) Ready() <-chan struct{} { return c.daemon.ready }
 
+func (c control) CheckFormat(ctx context.Context) error { return c.daemon.checkFormat(ctx) }
+
 func (c control) Stopping() bool { return c.daemon.stopping.Load() }
 
 func (c control) Shutdown(ctx context.Context, force bool) error {

@@ -71,9 +71,11 @@ func (d *Daemon) buildCluster() {
 			env.Store = store // a term belongs to one database, even if that is replaced meanwhile
 			var loops sync.WaitGroup
 			defer loops.Wait()
-			loops.Go(func() { d.rollouts.Lead(ctx) })
-			loops.Go(func() { d.mesh.Lead(ctx) })
-			membership.NewLeader(env, store, set).Run(ctx)
+			loops.Go(func() { membership.NewLeader(env, store, set).Run(ctx) })
+			if env.AwaitFormat(ctx) {
+				loops.Go(func() { d.rollouts.Lead(ctx) })
+				loops.Go(func() { d.mesh.Lead(ctx) })
+			}
 		},
 		OnEvent:   d.eventApplied,
 		OnSwap:    d.databaseSwapped,

@@ -223,6 +223,8 @@ type Daemon struct {
 	stopping atomic.Bool
 	ending   atomic.Bool   // set by the first caller of Stop or Kill; later callers wait for done
 	done     chan struct{} // closed when stopped
+	// upgradeObstacle says why an outdated store is not raised; nil until that is known.
+	upgradeObstacle atomic.Pointer[api.Error]
 	// containersStopped is set by StopContainers.
 	containersStopped atomic.Bool
 	// failed ends when the store has failed, with the error as its cause.
@@ -299,13 +301,26 @@ func (d *Daemon) start() error {
 	}
 	close(d.started)
 	d.wg.Go(func() { d.lifecycle.PersistMembers(d.publisher.RefreshLocation) })
-	d.wg.Go(func() { d.publisher.Webhooks.Run(d.ctx, webhook.Config{Env: d.env, Dial: d.cfg.Dial}) })
 	d.wg.Go(func() { d.announcer.Run(d.ctx) })
-	d.wg.Go(func() { d.renewer.Run(d.ctx) })
 	d.wg.Go(func() { presence.ClearStopping(d.ctx, d.env, d.stopping.Load) })
 	d.wg.Go(func() { d.clones.Run(d.ctx) })
 	d.wg.Go(func() { d.listeners.Run(d.ctx) })
 	d.wg.Go(func() { d.mesh.Run(d.ctx) })
+	d.wg.Go(func() { d.monitor.Run(d.ctx) })
+	if d.current.Local().CommandVersion() >= state.MinCommandVersion {
+		d.startServices()
+	} else {
+		d.wg.Go(d.startAfterUpgrade)
+	}
+	d.lifecycle.Start()
+	d.wg.Go(d.becomeReady)
+	return nil
+}
+
+// startServices starts the loops that Raft and membership do not need. None of them ever sees an outdated store.
+func (d *Daemon) startServices() {
+	d.wg.Go(func() { d.publisher.Webhooks.Run(d.ctx, webhook.Config{Env: d.env, Dial: d.cfg.Dial}) })
+	d.wg.Go(func() { d.renewer.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.acls.Run(d.ctx) })
@@ -320,7 +335,6 @@ func (d *Daemon) start() error {
 	d.wg.Go(func() { d.refills.Run(d.ctx) })
 	d.wg.Go(func() { d.host.Pools.Maintain(d.ctx, d.pools) })
 	d.host.ServeGuests()
-	d.wg.Go(func() { d.monitor.Run(d.ctx) })
 	d.wg.Go(func() { d.history.Run(d.ctx) })
 	d.wg.Go(func() { d.instances.Run(d.ctx) })
 	d.wg.Go(func() { d.failover.Run(d.ctx) })
@@ -333,9 +347,6 @@ func (d *Daemon) start() error {
 	})
 	d.wg.Go(func() { d.archives.Run(d.ctx, d.rest.BackupExpired) })
 	d.wg.Go(func() { d.backups.Run(d.ctx) })
-	d.lifecycle.Start()
-	d.wg.Go(d.becomeReady)
-	return nil
 }
 
 // openLocal opens the state directory, the local store and the keys.
@@ -520,13 +531,14 @@ func (d *Daemon) serveHTTPS() error {
 	return nil
 }
 
-// becomeReady reports the daemon ready after the first linearizable read, or after ten seconds without a quorum.
+// becomeReady reports the daemon ready after the first linearizable read, or after ten seconds without a quorum or with an outdated store.
 func (d *Daemon) becomeReady() {
 	ctx, cancel := context.WithTimeout(d.ctx, 10*time.Second)
 	defer cancel()
 	if _, err := d.current.Read(ctx); err != nil {
 		d.log.Warn("started before reaching the cluster's current state", "err", err)
 	}
+	d.env.AwaitFormat(ctx)
 	close(d.ready)
 }
 

@@ -53,6 +53,14 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 	op, err := d.operations.Run("Stopping instances", nil, false, func(cut context.Context, op *operations.Op) error {
 		defer context.AfterFunc(cut, cancel)()
 		progress := func(text string) { op.SetMetadata(map[string]any{"shutdown_progress": text}) }
+		report := func(text string) {
+			d.log.Info(text)
+			progress(text)
+		}
+		if d.current.Local().IsOutdated() { // no service runs that could move or release a container
+			d.instances.Shutdown(ctx, report)
+			return nil
+		}
 		var background sync.WaitGroup
 		defer background.Wait()
 		release := d.releaser()
@@ -61,10 +69,6 @@ func (d *Daemon) StopContainers(ctx context.Context) {
 			d.log.Warn("cannot disarm automatic failover; other members may take over the protected instances", "err", err)
 		}
 		background.Go(func() { d.announceRetirement(ctx) })
-		report := func(text string) {
-			d.log.Info(text)
-			progress(text)
-		}
 		d.instances.Shutdown(ctx, report)
 		d.replication.SendLastRounds(ctx, report, release)
 		d.withdrawReleasedAddresses(ctx)

@@ -89,7 +89,7 @@ func (t *term) followDistances(ctx context.Context) {
 		if next >= current {
 			timeoutFit = time.Now()
 		}
-		if (next > current || time.Since(timeoutFit) >= lowerAfter) && pass.View.Has(state.FeatureDistance) {
+		if next > current || time.Since(timeoutFit) >= lowerAfter {
 			return t.recordElection(ctx, pass.View, d, next)
 		}
 		switch own, ok := toMajority(d.measured, d.voters); {

@@ -42,7 +42,7 @@ type fixture struct {
 	answers  map[string]time.Time
 	silent   map[string]time.Time // since when a member is silent, as earlier leaders saw it
 	lagging  map[string]bool
-	older    map[string]bool // members that run an older build
+	older    map[string]int // members that run an older build
 	answered chan struct{}
 	logs     bytes.Buffer
 }
@@ -59,7 +59,7 @@ func newBedThatKnows(t *testing.T, version int) *fixture {
 	t.Helper()
 	b := &fixture{
 		t: t, tables: state.New(), leader: "id-1", answered: make(chan struct{}, 1),
-		answers: make(map[string]time.Time), lagging: make(map[string]bool), older: make(map[string]bool),
+		answers: make(map[string]time.Time), lagging: make(map[string]bool), older: make(map[string]int),
 	}
 	b.tokens = tokens.New(envOf(b))
 	b.pair = b.newPair()
@@ -351,16 +351,16 @@ func (*fixture) VoterDistances(context.Context, string) ([]time.Duration, error)
 func (b *fixture) BuildKnows(id string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.older[id] {
-		return 0
+	if knows, ok := b.older[id]; ok {
+		return knows
 	}
 	return state.CommandVersion
 }
 
-func (b *fixture) setOlder(n int, older bool) {
+func (b *fixture) setBuild(n, knows int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.older[fmt.Sprintf("id-%d", n)] = older
+	b.older[fmt.Sprintf("id-%d", n)] = knows
 }
 
 func (b *fixture) setLagging(n int, lagging bool) {

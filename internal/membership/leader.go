@@ -67,12 +67,14 @@ func (l *Leader) Run(ctx context.Context) {
 	wg.Go(func() { t.trackLiveness(ctx) })
 	wg.Go(func() { t.reconcileRoles(ctx) })
 	wg.Go(func() { t.sweep(ctx) })
-	wg.Go(func() { t.reconcileMaintenance(ctx) })
 	wg.Go(func() { t.endRemovals(ctx) })
-	wg.Go(func() { t.maintainCertificate(ctx) })
-	wg.Go(func() { t.reconcileWarnings(ctx) })
 	wg.Go(func() { t.finishUpgrade(ctx) })
-	wg.Go(func() { t.followDistances(ctx) })
+	if l.env.AwaitFormat(ctx) {
+		wg.Go(func() { t.reconcileMaintenance(ctx) })
+		wg.Go(func() { t.maintainCertificate(ctx) })
+		wg.Go(func() { t.reconcileWarnings(ctx) })
+		wg.Go(func() { t.followDistances(ctx) })
+	}
 	wg.Wait()
 }
 

@@ -31,10 +31,8 @@ func (s *Admissions) Evacuate(ctx context.Context, id, mode string, requestor *a
 	if mode != "force-stop" && mode != "stop" {
 		mode = ""
 	}
-	if view, err := s.env.Store.Read(ctx); err != nil {
+	if _, err := s.env.Store.Read(ctx); err != nil { // without a quorum, a read fails sooner than a proposal
 		return "", err
-	} else if !view.Has(state.FeatureMaintenanceModes) {
-		mode = ""
 	}
 	begin := state.MemberMaintenance{ID: id, To: state.MaintenanceEvacuating, Mode: mode}
 	if err := s.env.Propose(ctx, state.KindMemberMaintenance, begin, requestor); err != nil {

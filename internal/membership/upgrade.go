@@ -6,20 +6,17 @@ import (
 	"incusd/internal/state"
 )
 
-// finishUpgrade tells the cluster when all members know the commands of this leader's build. From then on the members
-// use what that build has brought. It waits while a rollout holds the format. finishUpgrade returns when ctx ends or
-// when that is done, because no server with an older build can join afterwards.
+// finishUpgrade raises the store's format to the newest that the builds of all members know. It waits while a rollout holds the
+// format. finishUpgrade returns when ctx ends or the format is that of this build, because no older server can join afterwards.
 func (t *term) finishUpgrade(ctx context.Context) {
 	for {
 		view := t.env.Store.Local()
 		if view.CommandVersion() >= state.CommandVersion {
 			return
 		}
-		if able := t.upgraded(view.View); able != nil && !view.HoldsFormat() {
-			body := state.ClusterUpgrade{Version: state.CommandVersion, Members: able}
-			if err := t.propose(ctx, state.KindClusterUpgrade, body); err == nil {
-				t.env.Log.Info("All members are upgraded", "command_version", state.CommandVersion)
-				return
+		if next := t.nextFormat(view.View); next.Version > view.CommandVersion() && !view.HoldsFormat() {
+			if err := t.propose(ctx, state.KindClusterUpgrade, next); err == nil {
+				t.env.Log.Info("All members are upgraded", "command_version", next.Version)
 			}
 		}
 		if !sleep(ctx, t.set.RetryInterval, view.WatchMembers()) {
@@ -28,20 +25,20 @@ func (t *term) finishUpgrade(ctx context.Context) {
 	}
 }
 
-// upgraded lists all members if each of them answers and runs a build that knows the commands of this one; otherwise it
-// returns nil. Members that a recovery has fenced do not count.
-func (t *term) upgraded(view *state.View) []string {
-	var able []string
+// nextFormat returns the newest format that all members know; version 0 unless each of them answers. Members that a recovery has
+// fenced do not count.
+func (t *term) nextFormat(view *state.View) state.ClusterUpgrade {
+	next := state.ClusterUpgrade{Version: state.CommandVersion}
 	for _, m := range append(view.Members(), view.Joining()...) {
-		switch {
-		case m.Fenced != 0:
-		case !t.answers(m.ID) && m.ID != t.env.Store.ID():
-			return nil // it may come back with another build than it had
-		case t.raft.BuildKnows(m.ID) < state.CommandVersion:
-			return nil
-		default:
-			able = append(able, m.ID)
+		if m.Fenced != 0 {
+			continue
 		}
+		knows := t.raft.BuildKnows(m.ID)
+		// A silent member may come back with another build than it had.
+		if !t.answers(m.ID) && m.ID != t.env.Store.ID() || knows < state.MinCommandVersion {
+			return state.ClusterUpgrade{}
+		}
+		next.Version, next.Members = min(next.Version, knows), append(next.Members, m.ID)
 	}
-	return able
+	return next
 }

@@ -11,7 +11,7 @@ import (
 func TestUpgradeIsFinishedWhenTheLastMemberRunsTheNewBuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBedThatKnows(t, 1)
-		b.setOlder(2, true)
+		b.setBuild(2, state.MinCommandVersion-1)
 		version := func() int { return b.tables.View().CommandVersion() }
 		b.join(2) // before a member leads: a leader that was alone would finish the upgrade at once
 		stop := b.keepAnswering(2)
@@ -23,12 +23,14 @@ func TestUpgradeIsFinishedWhenTheLastMemberRunsTheNewBuild(t *testing.T) {
 		// The member stops to be upgraded. Nobody knows which build it will come back with.
 		stop()
 		<-time.After(10 * time.Second)
-		b.setOlder(2, false)
+		b.setBuild(2, state.MinCommandVersion)
 		<-time.After(time.Minute)
 		if got := version(); got != 1 {
 			t.Fatalf("version %d while a member does not answer", got)
 		}
 		defer b.keepAnswering(2)()
+		within(t, time.Second, "the format of the last release", func() bool { return version() == state.MinCommandVersion })
+		b.setBuild(2, state.CommandVersion)
 		within(t, time.Second, "all members know the new version", func() bool { return version() == state.CommandVersion })
 	})
 }

@@ -1,9 +1,7 @@
 package raftstore
 
 import (
-	"context"
-	"sync"
-
+	"incusd/api"
 	"incusd/internal/shared/buildinfo"
 	"incusd/internal/state"
 )
@@ -24,20 +22,11 @@ func (s *Store) BuildKnows(id string) int {
 	return s.builds.Get(id).knows
 }
 
-// askBuilds completes the contacts of a leader that is too old to know about versions, by asking the members themselves.
-func (s *Store) askBuilds(ctx context.Context, contacts *Contacts) {
-	contacts.Build = buildinfo.Unnumbered
-	var wg sync.WaitGroup
-	for i := range contacts.Members {
-		c := &contacts.Members[i]
-		if c.ID == s.cfg.ID {
-			c.Build = buildinfo.Version()
-			continue
-		}
-		wg.Go(func() {
-			_, _ = s.Probe(ctx, c.ID) // without an answer, the member's last word counts
-			c.Build = s.builds.Get(c.ID).version
-		})
+// checkBuild refuses a peer that is older than the last release. knows is its newest command version; 0 for the first release.
+func (s *Store) checkBuild(id string, knows int) *api.Error {
+	if knows >= state.MinCommandVersion {
+		return nil
 	}
-	wg.Wait()
+	return api.Errorf(api.VersionTooOld, "Member %s runs a release before 0.%d.0, which cannot run beside incusd %s",
+		s.NameOf(id), state.MinCommandVersion, buildinfo.Version()).WithHint("%s", state.UpgradeAdvice)
 }

@@ -2,7 +2,6 @@ package raftstore
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -46,7 +45,7 @@ type hello struct {
 	To      string `json:"to"`
 	Purpose string `json:"purpose"`
 	Ancestry
-	// CommandVersion is the newest that the caller's build knows; 0 if the build is too old to say it.
+	// CommandVersion is the newest that the caller's build knows; see checkBuild.
 	CommandVersion int `json:"command_version,omitempty"`
 	// Copy is the process that the caller knows to be a copy of the member that it calls; see copies.
 	Copy int64 `json:"copy,omitempty"`
@@ -57,7 +56,7 @@ type welcome struct {
 	Ancestry
 	// CommandVersion has the same meaning as in a hello.
 	CommandVersion int `json:"command_version,omitempty"`
-	// Build is the version of the daemon that answers; empty if it is too old to have one.
+	// Build is the version of the daemon that answers.
 	Build string     `json:"build,omitempty"`
 	Error *api.Error `json:"error,omitempty"`
 	// Process identifies the run of the daemon that answers; 0 without a mesh.
@@ -169,6 +168,10 @@ func (s *Store) dialPeer(ctx context.Context, peer Peer, purpose string, open op
 	}
 	if err == nil {
 		s.builds.Set(peer.ID, st.build)
+		if refusal := s.checkBuild(peer.ID, st.build.knows); refusal != nil {
+			st.Close()
+			return nil, refusal
+		}
 		return st, nil
 	}
 	s.overrides.missed(peer.ID, peer.Address)
@@ -309,7 +312,7 @@ func openStream(ctx context.Context, conn *tls.Conn, h hello) (*stream, error) {
 	if w.Error != nil {
 		return nil, &refusedError{w}
 	}
-	st.build = peerBuild{version: cmp.Or(w.Build, buildinfo.Unnumbered), knows: w.CommandVersion}
+	st.build = peerBuild{version: w.Build, knows: w.CommandVersion}
 	st.process = w.Process
 	return st, conn.SetDeadline(time.Time{})
 }
@@ -391,6 +394,9 @@ func (e *Endpoint) admit(h hello, chain []*x509.Certificate) (*Store, *welcome) 
 		return nil, refusal
 	}
 	if refusal := s.admitMember(h); refusal != nil {
+		return s, &welcome{Error: refusal}
+	}
+	if refusal := s.checkBuild(h.From, h.CommandVersion); refusal != nil {
 		return s, &welcome{Error: refusal}
 	}
 	return s, nil

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/state"
 )
 
 // Present finds out which of peers runs at address, as a member of link's cluster. The caller need not be a member
@@ -37,6 +38,7 @@ func Present(ctx context.Context, link Link, address string, peers []Peer) (id s
 	// about it.
 	st, err := openStream(ctx, conn, hello{
 		Cluster: link.ClusterID, From: found.ID, To: found.ID, Purpose: purposeCall, Ancestry: link.Ancestry,
+		CommandVersion: state.CommandVersion,
 	})
 	if err == nil {
 		return found.ID, st.Close()

@@ -80,7 +80,7 @@ func (s *Store) Propose(ctx context.Context, cmd state.Command) (state.Result, e
 				if maybe && reply.Result.Err.Reason == api.DiskFull {
 					return state.Result{}, s.undecided(ctx, true, "the leader's disk is full")
 				}
-				// An older leader takes a command that it cannot decode for damage.
+				// A leader of the last release cannot decode every command of this one.
 				if reason := reply.Result.Err.Reason; reason == api.StoreDamaged || reason == api.StoreTooNew {
 					if err := state.Check(&cmd, s.fsm.state.View()); err != nil {
 						return reply.Result, err

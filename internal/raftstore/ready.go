@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"incusd/api"
 )
 
 // Ready tells the leader that this new member listens and may be added. It finds the leader through the members known
@@ -25,6 +27,8 @@ func (s *Store) askUntilAnswered(ctx context.Context, method string, args any) e
 			var reply ReadyReply
 			err := s.call(ctx, next[i], method, args, &reply)
 			switch {
+			case errors.Is(err, api.VersionTooOld):
+				return api.AsError(err)
 			case err != nil:
 				last = err
 			case reply.Err != nil:

@@ -44,7 +44,6 @@ var ACLs = &ObjectKind[ACL]{
 	Name:           aclKindName,
 	ProjectFeature: ProjectFeatureNetworks,
 	Object:         func(a *ACL) *Object { return &a.Object },
-	since:          FeatureACLs,
 	table:          aclTable,
 	texts:          objectTexts{noun: "network ACL", inUse: "an ACL that is in use", command: "incus network acl"},
 	maxRow:         MaxACLRow,

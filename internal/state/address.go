@@ -4,7 +4,7 @@ import "incusd/api"
 
 const KindMemberAddress = "member.address"
 
-var addressCommands = []command{declare(KindMemberAddress, featureBase, applyMemberAddress, requireAdmin)}
+var addressCommands = []command{declare(KindMemberAddress, applyMemberAddress, requireAdmin)}
 
 // MemberAddress is the body of "member.address": it sets the address of the member with that ID. It is
 // rejected with MemberNotFound, AddressInvalid or AddressTaken, and is idempotent.

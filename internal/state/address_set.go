@@ -31,7 +31,6 @@ var AddressSets = &ObjectKind[AddressSet]{
 	Name:           addressSetTable.name,
 	ProjectFeature: ProjectFeatureNetworks,
 	Object:         func(s *AddressSet) *Object { return &s.Object },
-	since:          FeatureACLs,
 	table:          addressSetTable,
 	texts:          objectTexts{noun: "network address set", inUse: "address set that is in use", command: "incus network address-set"},
 	maxRow:         MaxAddressSetRow,

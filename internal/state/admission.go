@@ -1,8 +1,6 @@
 package state
 
 import (
-	"maps"
-	"slices"
 	"time"
 
 	"incusd/api"
@@ -16,9 +14,9 @@ const (
 )
 
 var admissionCommands = []command{
-	declare(KindMemberAdmit, featureBase, applyMemberAdmit, requireAdmin),
-	declare(KindMemberActivate, featureBase, applyMemberActivate, requireAdmin),
-	declare(KindMemberAbort, featureBase, applyMemberAbort, requireAdmin),
+	declare(KindMemberAdmit, applyMemberAdmit, requireAdmin),
+	declare(KindMemberActivate, applyMemberActivate, requireAdmin),
+	declare(KindMemberAbort, applyMemberAbort, requireAdmin),
 }
 
 // MemberAdmit is the body of "member.admit": a server is admitted as a joining member. The server with
@@ -37,8 +35,6 @@ type MemberAdmit struct {
 	// MeshKey is the server's own public key, if it has connected to the cluster's mesh.
 	MeshKey string `json:"mesh_key,omitempty"`
 }
-
-func (b *MemberAdmit) requires() Feature { return requiredIf(b.MeshKey != "", FeatureMesh) }
 
 // applyMemberAdmit writes the joining row. If the joiner cannot fix the cause of a rejection, the claim is released so
 // that the token is free for the next attempt. If it can, with another ID or another claim, the claim stays.
@@ -132,14 +128,6 @@ type MemberActivate struct {
 	// FormerID is the member ID that a returning server had. A restore by command version 2 left the instances of such
 	// members without a tombstone.
 	FormerID string `json:"former_id,omitempty"`
-}
-
-func (b *MemberActivate) requires() Feature {
-	required := max(requiredIf(b.FormerID != "", FeatureAwaitedMembers), requiredIf(b.By != nil, FeatureJoinRequestor))
-	for _, id := range slices.Sorted(maps.Keys(b.Entities)) {
-		required = max(required, requiredIf(b.Entities[id].Mark != "", FeaturePoolMarkers))
-	}
-	return required
 }
 
 func applyMemberActivate(tx *transaction, b *MemberActivate) (any, error) {

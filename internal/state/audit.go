@@ -26,7 +26,7 @@ const (
 
 const KindAuditRecord = "audit.record"
 
-var auditCommands = []command{declare(KindAuditRecord, FeatureAudit, applyAuditRecord, requireAdmin)}
+var auditCommands = []command{declare(KindAuditRecord, applyAuditRecord, requireAdmin)}
 
 // AuditRecord is the body of "audit.record": entries that no other command has carried. It is harmless when
 // repeated.

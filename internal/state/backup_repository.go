@@ -98,10 +98,10 @@ const (
 )
 
 var backupRepositoryCommands = []command{
-	declare(KindBackupRepositoryCreate, FeatureOffsiteBackups, applyBackupRepositoryCreate, requireAdmin),
-	declare(KindBackupRepositoryUpdate, FeatureOffsiteBackups, applyBackupRepositoryUpdate, requireAdmin),
-	declare(KindBackupRepositoryDelete, FeatureOffsiteBackups, applyBackupRepositoryDelete, requireAdmin),
-	declare(KindBackupRepositoryDefault, FeatureDefaultBackups, applyBackupRepositoryDefault, requireAdmin),
+	declare(KindBackupRepositoryCreate, applyBackupRepositoryCreate, requireAdmin),
+	declare(KindBackupRepositoryUpdate, applyBackupRepositoryUpdate, requireAdmin),
+	declare(KindBackupRepositoryDelete, applyBackupRepositoryDelete, requireAdmin),
+	declare(KindBackupRepositoryDefault, applyBackupRepositoryDefault, requireAdmin).needs(FeatureDefaultBackups),
 }
 
 // BackupRepositoryCreate is the body of "backup-repository.create".
@@ -173,7 +173,7 @@ type BackupRepositoryUpdate struct {
 }
 
 func (b *BackupRepositoryUpdate) requires() Feature {
-	return max(requiredIf(b.Superseded, FeatureBackupOutcomes), requiredIf(b.ExpectConnection != "", FeatureDefaultBackups))
+	return requiredIf(b.ExpectConnection != "", FeatureDefaultBackups)
 }
 
 // A BackupRepositoryRef identifies a repository, so that a command does not affect a later one of the same name.

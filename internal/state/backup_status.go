@@ -207,10 +207,10 @@ const (
 )
 
 var backupStatusCommands = []command{
-	declare(KindBackupRecord, FeatureOffsiteBackups, applyBackupRecord, requireAdmin),
-	declare(KindBackupCorrect, FeatureBackupOutcomes, applyBackupCorrect, requireAdmin),
-	declare(KindBackupTag, FeatureOffsiteBackups, applyBackupTag, requireAdmin),
-	declare(KindBackupInventory, FeatureBackupInventory, applyBackupInventory, requireAdmin),
+	declare(KindBackupRecord, applyBackupRecord, requireAdmin),
+	declare(KindBackupCorrect, applyBackupCorrect, requireAdmin),
+	declare(KindBackupTag, applyBackupTag, requireAdmin),
+	declare(KindBackupInventory, applyBackupInventory, requireAdmin).needs(FeatureBackupInventory),
 }
 
 // BackupRecord is the body of "backup.record": an attempt at a backup has ended. If the subject has another repository or none,
@@ -231,7 +231,7 @@ type BackupRecord struct {
 }
 
 func (b *BackupRecord) requires() Feature {
-	return max(requiredIf(len(b.Volumes) > 0 || b.Scheduled, FeatureBackupOutcomes), requiredIf(b.Revocations > 0, FeatureRevocations))
+	return requiredIf(b.Revocations > 0, FeatureRevocations)
 }
 
 func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {

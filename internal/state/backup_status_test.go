@@ -1,10 +1,7 @@
 package state
 
 import (
-	"errors"
 	"testing"
-
-	"incusd/api"
 )
 
 func TestManualBackupIsRecordedFromTheUpgradeOn(t *testing.T) {
@@ -25,18 +22,6 @@ func TestManualBackupIsRecordedFromTheUpgradeOn(t *testing.T) {
 	}
 	record("old")
 	requireLatest("")
-	for _, s := range []sample{
-		{KindBackupCorrect, 1, correction("", "old")},
-		{KindBackupRecord, 1, BackupRecord{Scheduled: true}},
-		{KindBackupRecord, 1, BackupRecord{Volumes: []string{"v1"}}},
-		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{Superseded: true}},
-		{KindBackupRepositoryUpdate, 1, BackupRepositoryUpdate{ExpectConnection: "hash"}},
-		{KindBackupWindow, 1, BackupWindowChange{Maintenance: &BackupMaintenance{Misfits: []BackupMisfit{{}}}}},
-	} {
-		if err := Check(new(sampleCommand(t, s)), w.s.View()); !errors.Is(err, api.UpgradeUnfinished) {
-			t.Errorf("%+v beside an older member: %v", s.body, err)
-		}
-	}
 
 	w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion, Members: []string{"id1"}})
 	w.must(KindBackupCorrect, correction("", "old"))

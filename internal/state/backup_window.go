@@ -59,7 +59,7 @@ func (m BackupMisfit) Applies(v *View) bool {
 // KindBackupWindow opens, renews or closes a window.
 const KindBackupWindow = "backup-repository.window"
 
-var backupWindowCommands = []command{declare(KindBackupWindow, FeatureOffsiteBackups, applyBackupWindow, requireAdmin)}
+var backupWindowCommands = []command{declare(KindBackupWindow, applyBackupWindow, requireAdmin)}
 
 // BackupWindowChange is the body of "backup-repository.window". It is rejected with InUse while another member has the window.
 type BackupWindowChange struct {
@@ -68,10 +68,6 @@ type BackupWindowChange struct {
 	Close  bool   `json:"close,omitempty"`
 	// Maintenance, if set, replaces the repository's.
 	Maintenance *BackupMaintenance `json:"maintenance,omitempty"`
-}
-
-func (b *BackupWindowChange) requires() Feature {
-	return requiredIf(b.Maintenance != nil && len(b.Maintenance.Misfits) > 0, FeatureBackupOutcomes)
 }
 
 func applyBackupWindow(tx *transaction, b *BackupWindowChange) (any, error) {

@@ -33,9 +33,9 @@ const (
 )
 
 var certificateCommands = []command{
-	declare(KindCertificateAdd, featureBase, applyCertificateAdd, requireAdmin),
-	declare(KindCertificateUpdate, featureBase, applyCertificateUpdate, authorizeCertificateUpdate),
-	declare(KindCertificateRemove, featureBase, applyCertificateRemove, authorizeCertificateRemove),
+	declare(KindCertificateAdd, applyCertificateAdd, requireAdmin),
+	declare(KindCertificateUpdate, applyCertificateUpdate, authorizeCertificateUpdate),
+	declare(KindCertificateRemove, applyCertificateRemove, authorizeCertificateRemove),
 }
 
 // CertificateAdd is the body of "certificate.add". It is rejected with CertTaken if the certificate is

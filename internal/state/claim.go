@@ -16,7 +16,7 @@ func claimedToken(txn *memdb.Txn, fingerprint string) (*Token, bool) {
 
 const KindTokenClaim = "token.claim"
 
-var claimCommands = []command{declare(KindTokenClaim, featureBase, applyTokenClaim, allowAll)}
+var claimCommands = []command{declare(KindTokenClaim, applyTokenClaim, allowAll)}
 
 // TokenClaim is the body of "token.claim": a server claims a token, in order to join with it. Its result
 // is the Token without Secret. If Proved is set, a claim of the same server on another token is released, and a join

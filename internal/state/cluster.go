@@ -85,10 +85,10 @@ const (
 )
 
 var clusterCommands = []command{
-	declare(KindClusterInit, featureBase, applyClusterInit, requireAdmin),
-	declare(KindClusterEnable, featureBase, applyClusterEnable, requireAdmin),
-	declare(KindLeaderElected, featureBase, applyLeaderElected, requireAdmin),
-	declare(KindLeaderSweep, featureBase, applyLeaderSweep, requireAdmin),
+	declare(KindClusterInit, applyClusterInit, requireAdmin),
+	declare(KindClusterEnable, applyClusterEnable, requireAdmin),
+	declare(KindLeaderElected, applyLeaderElected, requireAdmin),
+	declare(KindLeaderSweep, applyLeaderSweep, requireAdmin),
 }
 
 // ClusterInit is the body of "cluster.init": the first entry of every new store. It is harmless when

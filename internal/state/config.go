@@ -52,7 +52,7 @@ func appendText(b []byte, s string) []byte {
 
 const KindConfigSet = "config.set"
 
-var configCommands = []command{declare(KindConfigSet, featureBase, applyConfigSet, requireAdmin)}
+var configCommands = []command{declare(KindConfigSet, applyConfigSet, requireAdmin)}
 
 // ConfigSet is the body of "config.set".
 type ConfigSet struct {
@@ -63,16 +63,6 @@ type ConfigSet struct {
 	// Expect, if not empty, is View.ConfigHash as the proposer saw it. The command is rejected with PreconditionFail
 	// if that has changed.
 	Expect string `json:"expect,omitempty"`
-}
-
-func (b *ConfigSet) requires() Feature {
-	return max(
-		requiredIf(b.Set[FailoverTimeout] != "" || b.Set[FailoverGrace] != "", FeatureFailoverTiming),
-		requiredIf(b.Set[FailoverPaused] != "", FeatureFailover),
-		requiredIf(b.Set[RebootSchedule] != "", FeatureRollouts),
-		requiredIf(b.Set[MeshEnabled] != "", FeatureMesh),
-		requiredIf(b.Set[ElectionTimeout] != "", FeatureDistance),
-	)
 }
 
 func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {

@@ -59,12 +59,8 @@ func (v *View) PermitUnconfined(project string, device map[string]string) error 
 	return nil
 }
 
-// keepProjectsOpen writes the network access and the address filtering of each restricted project into its keys, if the command has
-// enabled FeatureClosedProjects. Besides an upgrade, the removal of the last older member and a restore can do that.
+// keepProjectsOpen writes the network access and the address filtering of each restricted project into its keys.
 func (tx *transaction) keepProjectsOpen() {
-	if tx.has(FeatureClosedProjects) || !FeatureClosedProjects.in(commandVersion(tx.Txn)) {
-		return
-	}
 	var changed []*Project // written afterwards, because a network that one project lists becomes foreign to the others
 	for _, p := range collect.Filter(projectTable.list(tx.Txn, primary), (*Project).restricted) {
 		next := *p

@@ -19,8 +19,8 @@ const (
 )
 
 var dataRecoveryCommands = []command{
-	declare(KindInstanceRecover, FeatureDataRecovery, applyInstanceRecover, requireAdmin),
-	declare(KindEntityRecover, FeatureDataRecovery, applyEntityRecover, requireAdmin),
+	declare(KindInstanceRecover, applyInstanceRecover, requireAdmin),
+	declare(KindEntityRecover, applyEntityRecover, requireAdmin),
 }
 
 // InstanceRecover is the body of "instance.recover": a stopped instance whose root volume exists. It is rejected

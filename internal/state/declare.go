@@ -31,6 +31,7 @@ const bodyVersion = 1
 // A command is the declaration of one kind of Command.
 type command struct {
 	kind    string
+	since   Feature
 	accepts func(body any) bool
 	decode  func(body json.RawMessage) (step, error)
 }
@@ -44,9 +45,9 @@ type step struct {
 	apply     func(tx *transaction) (any, error)
 }
 
-// declare declares a kind of command with the body B. since is the feature that introduced the kind. apply validates the
-// body against the tables and changes them; it returns the command's value, or an error that rejects the command.
-func declare[B any](kind string, since Feature, apply func(*transaction, *B) (any, error), authorize policy[B]) command {
+// declare declares a kind of command with the body B. apply validates the body against the tables and changes them; it returns
+// the command's value, or an error that rejects the command.
+func declare[B any](kind string, apply func(*transaction, *B) (any, error), authorize policy[B]) command {
 	accepts := func(body any) bool {
 		switch body.(type) {
 		case B, *B:
@@ -60,16 +61,21 @@ func declare[B any](kind string, since Feature, apply func(*transaction, *B) (an
 			return step{}, err
 		}
 		st := step{
-			requires:  since,
 			authorize: func(tx *readTx, p *principal) error { return authorize(tx, p, body) },
 			apply:     func(tx *transaction) (any, error) { return apply(tx, body) },
 		}
 		if gated, ok := any(body).(gatedBody); ok {
-			st.requires = max(since, gated.requires())
+			st.requires = gated.requires()
 		}
 		return st, nil
 	}
 	return command{kind: kind, accepts: accepts, decode: decode}
+}
+
+// needs marks a kind that is newer than MinCommandVersion.
+func (c command) needs(f Feature) command {
+	c.since = f
+	return c
 }
 
 func byKind(lists ...[]command) map[string]command {
@@ -115,6 +121,6 @@ func decodeStep(cmd *Command) (step, error) {
 	if err != nil {
 		return step{}, api.Errorf(api.StoreDamaged, "the body of command %q version %d cannot be read: %v", cmd.Kind, cmd.Version, err)
 	}
-	st.cmd = cmd
+	st.cmd, st.requires = cmd, max(declared.since, st.requires)
 	return st, nil
 }

@@ -175,10 +175,10 @@ const (
 )
 
 var divergedCommands = []command{
-	declare(KindDivergedSettle, FeatureReplication, applyDivergedSettle, requireAdmin),
-	declare(KindDivergedDiscard, FeatureReplication, applyDivergedDiscard,
+	declare(KindDivergedSettle, applyDivergedSettle, requireAdmin),
+	declare(KindDivergedDiscard, applyDivergedDiscard,
 		requireProject(func(tx *readTx, b *DivergedDiscard) string { return tx.projectOfDiverged(b.ID) })),
-	declare(KindDivergedRecover, FeatureReplication, applyDivergedRecover,
+	declare(KindDivergedRecover, applyDivergedRecover,
 		requireProject(func(tx *readTx, b *DivergedRecover) string { return tx.projectOfDiverged(b.ID) })),
 }
 

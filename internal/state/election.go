@@ -7,7 +7,7 @@ const ElectionTimeout = "cluster.election_timeout"
 
 const KindClusterDistance = "cluster.distance"
 
-var electionCommands = []command{declare(KindClusterDistance, FeatureDistance, applyClusterDistance, requireAdmin)}
+var electionCommands = []command{declare(KindClusterDistance, applyClusterDistance, requireAdmin)}
 
 // ClusterDistance is the body of "cluster.distance": the leader records the election timeout that the round trips between the
 // voters need. It is idempotent.

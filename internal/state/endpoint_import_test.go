@@ -70,15 +70,3 @@ func TestImportFailsIfItsAddressIsTakenMeanwhile(t *testing.T) {
 	w.launchOnBridge(1, "id1", "ipv4.address=10.0.0.77")
 	w.conflict(KindInstanceCreate, b, `"10.0.0.77" already defined`)
 }
-
-func TestFieldsOfImportsAndRefreshesNeedVersion4(t *testing.T) {
-	for _, c := range []struct{ without, with gatedBody }{
-		{&InstanceCreate{}, &InstanceCreate{Addresses: map[string][]string{"eth0": {"10.0.0.77"}}}},
-		{&SnapshotCreate{}, &SnapshotCreate{Startup: true}},
-		{&SnapshotAdd{Snapshots: []Snapshot{{CopiedFrom: "i1"}}}, &SnapshotAdd{Snapshots: []Snapshot{{}, {ImportedFrom: []string{"i1"}}}}},
-	} {
-		if without, with := c.without.requires(), c.with.requires(); without > 3 || with != 4 {
-			t.Errorf("%T needs version %d, and %d with its new field", c.with, without, with)
-		}
-	}
-}

@@ -16,11 +16,11 @@ const (
 )
 
 var entityChangeCommands = []command{
-	declare(KindEntityUpdate, featureBase, applyEntityUpdate,
+	declare(KindEntityUpdate, applyEntityUpdate,
 		requireProject(func(tx *readTx, b *EntityUpdate) string { return tx.projectOfEntity(b.ID) })),
-	declare(KindEntityRename, featureBase, applyEntityRename,
+	declare(KindEntityRename, applyEntityRename,
 		requireProject(func(tx *readTx, b *EntityRename) string { return tx.projectOfEntity(b.ID) })),
-	declare(KindEntityDelete, featureBase, applyEntityDelete,
+	declare(KindEntityDelete, applyEntityDelete,
 		requireProject(func(tx *readTx, b *EntityDelete) string { return tx.projectOfEntity(b.ID) })),
 }
 
@@ -40,14 +40,6 @@ type EntityUpdate struct {
 	// Leases holds the DHCP leases of a bridge that becomes an overlay, by lower-case MAC address or, for DHCPv6, host name.
 	// NICs keep these addresses where possible. Command version 3 introduced it.
 	Leases map[string][]string `json:"leases,omitempty"`
-}
-
-func (b *EntityUpdate) requires() Feature {
-	return max(
-		requiredIf(len(b.Leases) > 0 || b.Config["bridge.mode"] == "overlay", FeatureOverlays),
-		requiredIf(b.SharedParent, FeatureNetworkChecks),
-		requiredIf(len(b.Hidden) > 0, FeatureHiddenKeys),
-	)
 }
 
 func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {

@@ -15,9 +15,9 @@ const (
 )
 
 var entityCreateCommands = []command{
-	declare(KindEntityDefine, featureBase, applyEntityDefine,
+	declare(KindEntityDefine, applyEntityDefine,
 		requireProject(func(_ *readTx, b *EntityDefine) string { return b.Project })),
-	declare(KindEntityCreate, featureBase, applyEntityCreate,
+	declare(KindEntityCreate, applyEntityCreate,
 		requireCreate((*EntityCreate).target)),
 }
 
@@ -113,15 +113,6 @@ type EntityCreate struct {
 // target returns the project of the new entity, and the feature without which other projects inherit it.
 func (b *EntityCreate) target() (project, feature string) {
 	return b.Project, keyIf(b.Kind == EntityVolume, ProjectFeatureVolumes)
-}
-
-func (b *EntityCreate) requires() Feature {
-	return max(
-		requiredIf(b.AllMembers, FeatureCreateOnAllMembers),
-		requiredIf(b.Filling || !b.CreatedAt.IsZero(), FeatureBackups),
-		requiredIf(b.Config["bridge.mode"] == "overlay", FeatureOverlays),
-		requiredIf(b.SharedParent, FeatureNetworkChecks),
-	)
 }
 
 // applyEntityCreate creates an entity in one step, performs the second of two steps, or retries failed members.

@@ -11,7 +11,7 @@ import (
 
 const KindEntityReport = "entity.report"
 
-var entityReportCommands = []command{declare(KindEntityReport, featureBase, applyEntityReport, requireAdmin)}
+var entityReportCommands = []command{declare(KindEntityReport, applyEntityReport, requireAdmin)}
 
 // EntityReport is the body of "entity.report": a member reports the observed state of an entity. It has no
 // effect if the entity or the member's part is gone. A report about an older revision than the row's is recorded with
@@ -34,10 +34,6 @@ type EntityReport struct {
 	Kept bool `json:"kept,omitempty"`
 	// Failed has the same meaning as in EntityMember.
 	Failed bool `json:"failed,omitempty"`
-}
-
-func (b *EntityReport) requires() Feature {
-	return max(requiredIf(b.Failed, FeaturePoolFailures), requiredIf(b.NotCreated || b.Kept, FeatureEntityRollback))
 }
 
 func applyEntityReport(tx *transaction, b *EntityReport) (any, error) {

@@ -96,10 +96,6 @@ func TestPoolIsCreatedOnAllMembersUnlessOneHasDefinedIt(t *testing.T) {
 	if err := w.refused(api.BadRequest, KindEntityCreate, create); !errors.Is(err, api.MembersUndefined) {
 		t.Errorf("after the first step on one member: %v", err)
 	}
-	cmd := sampleCommand(t, sample{kind: KindEntityCreate, version: 1, body: create})
-	if err := Check(&cmd, clusterAtVersion(t, 3).s.View()); !errors.Is(err, api.UpgradeUnfinished) {
-		t.Errorf("beside an older member: %v", err)
-	}
 }
 
 func TestOnlyMemberNeedsOneStep(t *testing.T) {
@@ -160,9 +156,6 @@ func TestOnlyAnUnavailablePoolIsRecordedAsFailed(t *testing.T) {
 		if e, _ := w.s.View().Entity(c.id); e.Members["id1"].Failed != c.want {
 			t.Errorf("%+v: got %+v", c, e.Members["id1"])
 		}
-	}
-	if got := (&EntityReport{Failed: true, Kept: true}).requires(); got != 4 {
-		t.Errorf("a report of a failed pool needs version %d, want 4", got)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -110,6 +111,9 @@ func Check(c *Command, view *View) error {
 	if err != nil {
 		return err
 	}
+	if view.IsOutdated() && !slices.Contains(membershipKinds, c.Kind) {
+		return view.OutdatedError()
+	}
 	if old := membersWithout(view.txn, st.requires); len(old) > 0 {
 		return api.Errorf(api.UpgradeUnfinished,
 			"An older incusd does not support this change, and the upgrade of these members is not complete: %s", strings.Join(old, ", "))
@@ -117,7 +121,7 @@ func Check(c *Command, view *View) error {
 	return nil
 }
 
-// Fit removes the optional fields of c that a member in view with an older build cannot decode.
+// Fit removes the optional fields of c that an outdated store lacks, so that its members can still return to their former release.
 func Fit(c *Command, view *View) {
 	if !view.Has(FeatureAuthorization) {
 		c.Standing = api.Standing{}

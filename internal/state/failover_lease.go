@@ -25,8 +25,8 @@ const (
 const KindLeaseChange = "lease.change"
 
 var failoverLeaseCommands = []command{
-	declare(KindLeaseChange, FeatureFailover, applyLeaseChanges, requireAdmin),
-	declare(KindFailoverSuspend, FeatureSuspensions, applyFailoverSuspend, requireAdmin),
+	declare(KindLeaseChange, applyLeaseChanges, requireAdmin),
+	declare(KindFailoverSuspend, applyFailoverSuspend, requireAdmin).needs(FeatureSuspensions),
 }
 
 // LeaseChanges is the body of "lease.change". Changes that do not apply are ignored.
@@ -45,15 +45,8 @@ type LeaseChange struct {
 }
 
 func (b *LeaseChanges) requires() Feature {
-	if slices.ContainsFunc(b.Changes, func(c LeaseChange) bool { return c.Verb == LeaseRelease || c.Verb == LeaseAdopt }) {
-		return FeatureCleanShutdown
-	}
-	for _, c := range b.Changes {
-		if c.Timeout != lease.DefaultTimeout || c.Verb == lease.Shorten || c.Verb == lease.Extend || c.Verb == LeaseAwait {
-			return FeatureFailoverTiming
-		}
-	}
-	return FeatureFailover
+	isHandover := func(c LeaseChange) bool { return c.Verb == LeaseRelease || c.Verb == LeaseAdopt }
+	return requiredIf(slices.ContainsFunc(b.Changes, isHandover), FeatureCleanShutdown)
 }
 
 func applyLeaseChanges(tx *transaction, b *LeaseChanges) (any, error) {

@@ -53,19 +53,3 @@ func TestRecoveryOnTheHolderDrainsForTheLongestTimeoutThatItHasKnown(t *testing.
 		}
 	}
 }
-
-func TestTimingOfFailoverNeedsCommandVersion4(t *testing.T) {
-	change := func(c lease.Command) gatedBody { return &LeaseChanges{Changes: []LeaseChange{{Command: c}}} }
-	for _, body := range []gatedBody{
-		&ConfigSet{Set: map[string]string{FailoverTimeout: "23", FailoverPaused: "true"}}, &ConfigSet{Set: map[string]string{FailoverGrace: "0"}},
-		change(lease.Command{Verb: lease.Arm, Timeout: 6}), change(lease.Command{Verb: lease.Shorten}),
-		change(lease.Command{Verb: lease.Extend}), change(lease.Command{Verb: LeaseAwait}),
-	} {
-		if got := body.requires(); got != 4 {
-			t.Errorf("%+v needs version %d", body, got)
-		}
-	}
-	if got := change(lease.Command{Verb: lease.Arm}).requires(); got != 3 {
-		t.Errorf("arming with the default timeout needs version %d", got)
-	}
-}

@@ -26,12 +26,9 @@ func (v *View) hasUntestedKeys(i *Instance) bool {
 	return v.Has(FeatureTestedKeys) && hash != "" && hash != i.TestedKeys
 }
 
-// keepKeysTested records the present keys of the running containers as tested, if the command has enabled FeatureTestedKeys. Their
-// starts were not recorded, and an upgrade must not end their protection.
+// keepKeysTested records the present keys of the running containers as tested. Their starts were not recorded, and an
+// upgrade must not end their protection.
 func (tx *transaction) keepKeysTested() {
-	if tx.has(FeatureTestedKeys) || !FeatureTestedKeys.in(commandVersion(tx.Txn)) {
-		return
-	}
 	for _, i := range instanceTable.list(tx.Txn, primary) {
 		if hash := tx.view().startTestedHash(i); i.Running && hash != "" {
 			i = i.Clone()

@@ -5,12 +5,16 @@ package state
 // It is N in the releases 0.N.x; see api.FormatTooNew.
 const CommandVersion = 6
 
+// MinCommandVersion is that of the last release. It is the oldest that a peer may have, and the oldest store format on which
+// services run. Only the replay of an older log needs the features up to it.
+const MinCommandVersion = 5
+
 // A Feature is a command, field or rule that members of an older build lack. Its value is the command version that
 // introduced it. A feature takes effect only when every member supports that version, so that members of different builds
 // apply the same log identically. The value of a released feature never changes.
 type Feature int
 
-// featureBase stands for everything that command version 1 (release 0.1.0) has.
+// featureBase stands for everything that MinCommandVersion has.
 const featureBase Feature = 0
 
 // Features of command version 2 (release 0.2.0).

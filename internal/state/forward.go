@@ -111,13 +111,13 @@ const (
 )
 
 var forwardCommands = []command{
-	declare(KindForwardCreate, FeatureForwards, applyForwardCreate,
+	declare(KindForwardCreate, applyForwardCreate,
 		authorizeForward(func(b *ForwardCreate) ForwardKey { return b.Forward.ForwardKey })),
-	declare(KindForwardUpdate, FeatureForwards, applyForwardUpdate,
+	declare(KindForwardUpdate, applyForwardUpdate,
 		authorizeForward(func(b *ForwardUpdate) ForwardKey { return b.Forward.ForwardKey })),
-	declare(KindForwardDelete, FeatureForwards, applyForwardDelete,
+	declare(KindForwardDelete, applyForwardDelete,
 		authorizeForward(func(b *ForwardDelete) ForwardKey { return b.Forward })),
-	declare(KindForwardReserve, FeatureLeasedTargets, applyForwardReserve, requireAdmin),
+	declare(KindForwardReserve, applyForwardReserve, requireAdmin).needs(FeatureLeasedTargets),
 }
 
 // ForwardCreate is the body of "forward.create".

@@ -27,10 +27,10 @@ const (
 )
 
 var groupCommands = []command{
-	declare(KindGroupCreate, featureBase, applyGroupCreate, requireAdmin),
-	declare(KindGroupUpdate, featureBase, applyGroupUpdate, requireAdmin),
-	declare(KindGroupRename, featureBase, applyGroupRename, requireAdmin),
-	declare(KindGroupDelete, featureBase, applyGroupDelete, requireAdmin),
+	declare(KindGroupCreate, applyGroupCreate, requireAdmin),
+	declare(KindGroupUpdate, applyGroupUpdate, requireAdmin),
+	declare(KindGroupRename, applyGroupRename, requireAdmin),
+	declare(KindGroupDelete, applyGroupDelete, requireAdmin),
 }
 
 // GroupCreate is the body of "group.create".

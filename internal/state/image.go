@@ -74,13 +74,13 @@ const (
 )
 
 var imageCommands = []command{
-	declare(KindImageCreate, FeatureImageStore, applyImageCreate, authorizeImageCreate),
-	declare(KindImageUpdate, FeatureImageStore, applyImageUpdate,
+	declare(KindImageCreate, applyImageCreate, authorizeImageCreate),
+	declare(KindImageUpdate, applyImageUpdate,
 		requireProject(func(_ *readTx, b *ImageUpdate) string { return b.Project })),
-	declare(KindImageDelete, FeatureImageStore, applyImageDelete,
+	declare(KindImageDelete, applyImageDelete,
 		requireProject(func(_ *readTx, b *ImageDelete) string { return b.Project })),
-	declare(KindImageFiles, FeatureImageStore, applyImageFiles, requireAdmin),
-	declare(KindImageUse, FeatureImageStore, applyImageUse, requireAdmin),
+	declare(KindImageFiles, applyImageFiles, requireAdmin),
+	declare(KindImageUse, applyImageUse, requireAdmin),
 }
 
 // ImageCreate is the body of "image.create".

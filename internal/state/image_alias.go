@@ -25,13 +25,13 @@ const (
 )
 
 var imageAliasCommands = []command{
-	declare(KindImageAliasCreate, FeatureImageStore, applyImageAliasCreate,
+	declare(KindImageAliasCreate, applyImageAliasCreate,
 		requireProject(func(_ *readTx, b *ImageAliasCreate) string { return b.Alias.Project })),
-	declare(KindImageAliasUpdate, FeatureImageStore, applyImageAliasUpdate,
+	declare(KindImageAliasUpdate, applyImageAliasUpdate,
 		requireProject(func(_ *readTx, b *ImageAliasUpdate) string { return b.Alias.Project })),
-	declare(KindImageAliasRename, FeatureImageStore, applyImageAliasRename,
+	declare(KindImageAliasRename, applyImageAliasRename,
 		requireProject(func(_ *readTx, b *ImageAliasRename) string { return b.Project })),
-	declare(KindImageAliasDelete, FeatureImageStore, applyImageAliasDelete,
+	declare(KindImageAliasDelete, applyImageAliasDelete,
 		requireProject(func(_ *readTx, b *ImageAliasDelete) string { return b.Project })),
 }
 

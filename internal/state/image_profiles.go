@@ -29,14 +29,6 @@ func (v *View) ImageProfiles(i *Image, project string) []string {
 	return i.Profiles
 }
 
-func (b *ImageCreate) requires() Feature {
-	return requiredIf(len(b.Image.ProjectProfiles) > 0, FeatureImageProjectProfiles)
-}
-
-func (b *ImageUpdate) requires() Feature {
-	return requiredIf(len(b.ProjectProfiles) > 0, FeatureImageProjectProfiles)
-}
-
 // checkImageProfiles rejects a list with profiles that the project does not have.
 func (tx *readTx) checkImageProfiles(project string, names []string) error {
 	if n := len(names); n > MaxDevices {

@@ -12,7 +12,7 @@ import (
 const KindImageReplace = "image.replace"
 
 var imageReplaceCommands = []command{
-	declare(KindImageReplace, FeatureImageStore, applyImageReplace,
+	declare(KindImageReplace, applyImageReplace,
 		requireProject(func(_ *readTx, b *ImageReplace) string { return b.Project })),
 }
 

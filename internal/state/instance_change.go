@@ -19,17 +19,17 @@ const (
 )
 
 var instanceChangeCommands = []command{
-	declare(KindInstanceCreate, FeatureInstances, applyInstanceCreate,
+	declare(KindInstanceCreate, applyInstanceCreate,
 		requireCreate(func(b *InstanceCreate) (project, feature string) { return b.Instance.Project, "" })),
-	declare(KindInstanceUpdate, FeatureInstances, applyInstanceUpdate,
+	declare(KindInstanceUpdate, applyInstanceUpdate,
 		requireProject(func(tx *readTx, b *InstanceUpdate) string { return tx.projectOfInstance(b.ID) })),
-	declare(KindInstanceRename, FeatureInstances, applyInstanceRename,
+	declare(KindInstanceRename, applyInstanceRename,
 		requireProject(func(tx *readTx, b *InstanceRename) string { return tx.projectOfInstance(b.ID) })),
-	declare(KindInstancePower, FeatureInstances, applyInstancePower,
+	declare(KindInstancePower, applyInstancePower,
 		requireProject(func(tx *readTx, b *InstancePower) string { return tx.projectOfInstance(b.ID) })),
-	declare(KindInstanceDelete, FeatureInstances, applyInstanceDelete,
+	declare(KindInstanceDelete, applyInstanceDelete,
 		requireProject(func(tx *readTx, b *InstanceDelete) string { return tx.projectOfInstance(b.ID) })),
-	declare(KindInstanceSettle, FeatureInstances, applyInstanceSettle, requireAdmin),
+	declare(KindInstanceSettle, applyInstanceSettle, requireAdmin),
 }
 
 // InstanceCreate is the body of "instance.create": an instance in the phase InstanceCreating. The command is
@@ -46,8 +46,7 @@ type InstanceCreate struct {
 }
 
 func (b *InstanceCreate) requires() Feature {
-	return max(requiredIf(len(b.Addresses) > 0, FeatureImportIdentity), requiredIf(len(b.Attached) > 0, FeatureForeignNetworks),
-		requiredIf(len(b.Relays) > 0, FeatureRelayCheck))
+	return requiredIf(len(b.Relays) > 0, FeatureRelayCheck)
 }
 
 func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
@@ -250,10 +249,6 @@ type InstancePower struct {
 	Supersede bool `json:"supersede,omitempty"`
 }
 
-func (b *InstancePower) requires() Feature {
-	return requiredIf(b.Supersede || b.Generation > 0, FeatureInstanceRecords)
-}
-
 func applyInstancePower(tx *transaction, b *InstancePower) (any, error) {
 	i, err := tx.ownedInstance(b.ID, b.Generation)
 	if err != nil {
@@ -302,10 +297,6 @@ type InstanceDelete struct {
 	Generation uint64 `json:"generation,omitempty"`
 	// Failure is why the owner cannot finish the deletion. Command version 3 introduced it.
 	Failure string `json:"failure,omitempty"`
-}
-
-func (b *InstanceDelete) requires() Feature {
-	return requiredIf(b.Failure != "" || b.Generation > 0, FeatureInstanceRecords)
 }
 
 func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
@@ -372,10 +363,6 @@ type InstanceSettle struct {
 	// Application says that the root volume is that of an application container, which an older member would boot as a system
 	// container. Command version 4 introduced it.
 	Application bool `json:"application,omitempty"`
-}
-
-func (b *InstanceSettle) requires() Feature {
-	return max(requiredIf(b.Start || b.Generation > 0, FeatureInstanceRecords), requiredIf(b.Application, FeatureApplications))
 }
 
 func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {

@@ -12,7 +12,7 @@ import (
 const KindInstanceImageUpdate = "instance.image-update"
 
 var instanceImageUpdateCommands = []command{
-	declare(KindInstanceImageUpdate, FeatureImageUpdates, applyInstanceImageUpdate,
+	declare(KindInstanceImageUpdate, applyInstanceImageUpdate,
 		requireProject(func(tx *readTx, b *InstanceImageUpdate) string { return tx.projectOfInstance(b.ID) })),
 }
 

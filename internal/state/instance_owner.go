@@ -11,7 +11,7 @@ import (
 
 const KindInstanceAssign = "instance.assign"
 
-var instanceOwnerCommands = []command{declare(KindInstanceAssign, FeatureInstanceRecords, applyInstanceAssign, requireAdmin)}
+var instanceOwnerCommands = []command{declare(KindInstanceAssign, applyInstanceAssign, requireAdmin)}
 
 // InstanceAssign is the body of "instance.assign": another member becomes the owner. The command moves no
 // data. It is rejected with PreconditionFail if the generation has changed, and with Conflict during another operation.
@@ -130,11 +130,4 @@ func (tx *transaction) restoreInstances(former, id string) {
 			instanceTable.put(tx, i)
 		}
 	}
-}
-
-func (b *InstanceUpdate) requires() Feature {
-	return requiredIf(b.Generation > 0, FeatureInstanceRecords)
-}
-func (b *InstanceRename) requires() Feature {
-	return requiredIf(b.Generation > 0, FeatureInstanceRecords)
 }

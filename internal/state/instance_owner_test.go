@@ -1,7 +1,6 @@
 package state
 
 import (
-	"errors"
 	"testing"
 
 	"incusd/api"
@@ -85,13 +84,6 @@ func TestAssignRefusals(t *testing.T) {
 
 func TestRowsStayReadableWhileAMemberRunsCommandVersion2(t *testing.T) {
 	w := withInstance(clusterAtVersion(t, 2))
-	assign, err := NewCommand(KindInstanceAssign, "", w.now, nil, InstanceAssign{ID: "i1", MemberID: "id1"})
-	if err == nil {
-		err = Check(&assign, w.s.View())
-	}
-	if !errors.Is(err, api.UpgradeUnfinished) {
-		t.Errorf("assign: %v", err)
-	}
 	w.must(KindInstanceRebuild, InstanceRebuild{ID: "i1", Spare: "r2"})
 	if i := w.instance("i1"); i.SpareRoot != "r2" || i.Pending != (PendingOperation{}) || i.Phase != "made" {
 		t.Errorf("before the upgrade: %+v", i)

@@ -13,7 +13,7 @@ import (
 const KindInstanceRebuild = "instance.rebuild"
 
 var instanceRebuildCommands = []command{
-	declare(KindInstanceRebuild, FeatureInstances, applyInstanceRebuild,
+	declare(KindInstanceRebuild, applyInstanceRebuild,
 		requireProject(func(tx *readTx, b *InstanceRebuild) string { return tx.projectOfInstance(b.ID) })),
 }
 
@@ -35,10 +35,6 @@ type InstanceRebuild struct {
 	Abort bool `json:"abort,omitempty"`
 	// Application is as in InstanceSettle.
 	Application bool `json:"application,omitempty"`
-}
-
-func (b *InstanceRebuild) requires() Feature {
-	return max(requiredIf(b.Abort || b.Generation > 0, FeatureInstanceRecords), requiredIf(b.Application, FeatureApplications))
 }
 
 func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {

@@ -5,7 +5,7 @@ import "incusd/api"
 const KindInstanceRestore = "instance.restore"
 
 var instanceRestoreCommands = []command{
-	declare(KindInstanceRestore, FeatureSnapshots, applyInstanceRestore,
+	declare(KindInstanceRestore, applyInstanceRestore,
 		requireParents(func(_ *readTx, b *InstanceRestore) []string { return append([]string{b.ID}, b.Volumes...) })),
 }
 
@@ -27,10 +27,6 @@ type InstanceRestore struct {
 	// Volumes has the IDs of the custom volumes that get new content with the same switch; see VolumeReplacement. Command version 4
 	// introduced it.
 	Volumes []string `json:"volumes,omitempty"`
-}
-
-func (b *InstanceRestore) requires() Feature {
-	return requiredIf(len(b.Volumes) > 0, FeatureVolumeGroups)
 }
 
 func errRestoreAborted() error {

@@ -23,8 +23,8 @@ const (
 )
 
 var invitationCommands = []command{
-	declare(KindTokenInvite, featureBase, applyTokenInvite, requireAdmin),
-	declare(KindTokenRedeem, featureBase, applyTokenRedeem, allowAll),
+	declare(KindTokenInvite, applyTokenInvite, requireAdmin),
+	declare(KindTokenRedeem, applyTokenRedeem, allowAll),
 }
 
 // TokenInvite is the body of "token.invite": it issues a certificate add token. Several such tokens may

@@ -56,7 +56,7 @@ func (v *View) HostSubnets(member string) []netip.Prefix {
 
 const KindHostAddresses = "host.addresses"
 
-var isolationCommands = []command{declare(KindHostAddresses, FeatureIsolation, applyHostAddresses, requireAdmin)}
+var isolationCommands = []command{declare(KindHostAddresses, applyHostAddresses, requireAdmin)}
 
 func applyHostAddresses(tx *transaction, b *HostAddresses) (any, error) {
 	if _, ok := activeMember(tx.Txn, b.MemberID); !ok {

@@ -10,7 +10,7 @@ import (
 
 const KindJoinImport = "join.import"
 
-var joinImportCommands = []command{declare(KindJoinImport, FeatureJoinWithData, applyJoinImport, requireAdmin)}
+var joinImportCommands = []command{declare(KindJoinImport, applyJoinImport, requireAdmin)}
 
 // JoinImport is the body of "join.import": it adds one object of a server that has joined with its data. One of its objects
 // is set. The command never changes an object that the cluster has. It is idempotent, and rejected with Conflict if another object

@@ -67,7 +67,7 @@ func (p Subject) isDeleting() bool {
 const KindLineageAdd = "lineage.add"
 
 var lineageCommands = []command{
-	declare(KindLineageAdd, FeatureLostData, applyLineageAdd,
+	declare(KindLineageAdd, applyLineageAdd,
 		requireProject(func(tx *readTx, b *LineageAdd) string { return tx.projectOfSubject(b.Subject) })),
 }
 

@@ -255,7 +255,7 @@ func (tx *transaction) correctLostBackup(r *BackupRepository, c BackupCorrection
 
 const KindLossDismiss = "loss.dismiss"
 
-var lossCommands = []command{declare(KindLossDismiss, FeatureLostData, applyLossDismiss, requireAdmin)}
+var lossCommands = []command{declare(KindLossDismiss, applyLossDismiss, requireAdmin)}
 
 // LossDismiss is the body of "loss.dismiss": a subject without a row no longer counts as missing. It is idempotent.
 type LossDismiss struct {

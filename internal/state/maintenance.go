@@ -69,8 +69,8 @@ const (
 )
 
 var maintenanceCommands = []command{
-	declare(KindMemberStopping, featureBase, applyMemberStopping, requireAdmin),
-	declare(KindMemberMaintenance, featureBase, applyMemberMaintenance, authorizeMaintenance),
+	declare(KindMemberStopping, applyMemberStopping, requireAdmin),
+	declare(KindMemberMaintenance, applyMemberMaintenance, authorizeMaintenance),
 }
 
 // MemberStopping is the body of "member.stopping": a member is about to stop, or is back. It is harmless
@@ -111,10 +111,6 @@ type MemberMaintenance struct {
 	// Mode is stop or force-stop, which is how the evacuation stops all instances, or ModeAuto or ModeMigrate. If it is
 	// empty, nothing moves, and each instance's configuration decides how it stops.
 	Mode string `json:"mode,omitempty"`
-}
-
-func (b *MemberMaintenance) requires() Feature {
-	return max(requiredIf(MovesInstances(b.Mode), FeatureMoves), requiredIf(b.Mode != "", FeatureMaintenanceModes))
 }
 
 func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) {

@@ -174,9 +174,9 @@ const (
 )
 
 var memberCommands = []command{
-	declare(KindMemberUpdate, featureBase, applyMemberUpdate, requireAdmin),
-	declare(KindMemberLiveness, featureBase, applyMemberLiveness, requireAdmin),
-	declare(KindMemberRole, featureBase, applyMemberRole, requireAdmin),
+	declare(KindMemberUpdate, applyMemberUpdate, requireAdmin),
+	declare(KindMemberLiveness, applyMemberLiveness, requireAdmin),
+	declare(KindMemberRole, applyMemberRole, requireAdmin),
 }
 
 // MemberUpdate is the body of "member.update": the writable part of a member.
@@ -190,10 +190,6 @@ type MemberUpdate struct {
 	Description   string            `json:"description"`
 	Config        map[string]string `json:"config"`
 	Groups        []string          `json:"groups"`
-}
-
-func (b *MemberUpdate) requires() Feature {
-	return requiredIf(b.Config[MeshPort] != "" || b.Config[MeshEndpoint] != "", FeatureMesh)
 }
 
 func applyMemberUpdate(tx *transaction, b *MemberUpdate) (any, error) {

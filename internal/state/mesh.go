@@ -296,7 +296,7 @@ func checkMeshSetting(key, value string) error {
 
 const KindMeshReport = "mesh.report"
 
-var meshCommands = []command{declare(KindMeshReport, FeatureMesh, applyMeshReport, requireAdmin)}
+var meshCommands = []command{declare(KindMeshReport, applyMeshReport, requireAdmin)}
 
 // MeshReport is the body of "mesh.report": it publishes the keys of members, by ID. It is idempotent, and ignores members that
 // are gone.
@@ -307,7 +307,7 @@ type MeshReport struct {
 }
 
 func (b *MeshReport) requires() Feature {
-	return max(FeatureMesh, requiredIf(len(b.Reached) > 0, FeatureDefaultMesh))
+	return requiredIf(len(b.Reached) > 0, FeatureDefaultMesh)
 }
 
 func applyMeshReport(tx *transaction, b *MeshReport) (any, error) {

@@ -132,9 +132,9 @@ const (
 )
 
 var missingDataCommands = []command{
-	declare(KindDataReport, FeatureMissingData, applyDataReport, requireAdmin),
-	declare(KindDataClaim, FeatureMissingData, applyDataClaim, authorizeDataClaim),
-	declare(KindDataRefill, FeatureMissingData, applyDataRefill,
+	declare(KindDataReport, applyDataReport, requireAdmin),
+	declare(KindDataClaim, applyDataClaim, authorizeDataClaim),
+	declare(KindDataRefill, applyDataRefill,
 		requireProject(func(tx *readTx, b *DataRefill) string { return tx.projectOfSubject(b.ID) })),
 }
 

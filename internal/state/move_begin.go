@@ -11,7 +11,7 @@ import (
 
 const KindMoveBegin = "move.begin"
 
-var moveBeginCommands = []command{declare(KindMoveBegin, FeatureMoves, applyMoveBegin, authorizeMoveBegin)}
+var moveBeginCommands = []command{declare(KindMoveBegin, applyMoveBegin, authorizeMoveBegin)}
 
 // MoveBegin is the body of "move.begin": a Move in the phase MoveCopying. Only the member that has the subject
 // proposes it. Exactly one of Instance and Volume is set.

@@ -15,10 +15,10 @@ const (
 )
 
 var moveSwitchCommands = []command{
-	declare(KindMoveSwitch, FeatureMoves, applyMoveSwitch, requireAdmin),
-	declare(KindMoveFinish, FeatureMoves, applyMoveFinish, requireAdmin),
-	declare(KindMoveAbort, FeatureMoves, applyMoveAbort, requireAdmin),
-	declare(KindMoveClean, FeatureMoves, applyMoveClean, requireAdmin),
+	declare(KindMoveSwitch, applyMoveSwitch, requireAdmin),
+	declare(KindMoveFinish, applyMoveFinish, requireAdmin),
+	declare(KindMoveAbort, applyMoveAbort, requireAdmin),
+	declare(KindMoveClean, applyMoveClean, requireAdmin),
 }
 
 // MoveSwitch is the body of "move.switch": the target has all data on its disks, and becomes the owner of the

@@ -30,7 +30,6 @@ type ObjectKind[T any] struct {
 	// Object returns the common part of a row.
 	Object func(*T) *Object
 
-	since Feature
 	table *table[T]
 	texts objectTexts
 	// maxRow bounds a row, in bytes of JSON.
@@ -83,12 +82,12 @@ func (k *ObjectKind[T]) Command(verb string) string { return k.Name + "." + verb
 
 func (k *ObjectKind[T]) commands() []command {
 	return []command{
-		declare(k.Command("create"), k.since, k.applyCreate,
+		declare(k.Command("create"), k.applyCreate,
 			requireProject(func(_ *readTx, b *ObjectCreate[T]) string { return k.Object(&b.Row).Project })),
-		declare(k.Command("update"), k.since, k.applyUpdate,
+		declare(k.Command("update"), k.applyUpdate,
 			requireProject(func(_ *readTx, b *ObjectUpdate[T]) string { return k.Object(&b.Row).Project })),
-		declare(k.Command("rename"), k.since, k.applyRename, requireProject(func(_ *readTx, b *ObjectRename) string { return b.Project })),
-		declare(k.Command("delete"), k.since, k.applyDelete, requireProject(func(_ *readTx, b *ObjectDelete) string { return b.Project })),
+		declare(k.Command("rename"), k.applyRename, requireProject(func(_ *readTx, b *ObjectRename) string { return b.Project })),
+		declare(k.Command("delete"), k.applyDelete, requireProject(func(_ *readTx, b *ObjectDelete) string { return b.Project })),
 	}
 }
 

@@ -139,7 +139,7 @@ func (t Tunnel) payload() int {
 
 const KindOverlayReport = "overlay.report"
 
-var overlayCommands = []command{declare(KindOverlayReport, FeatureOverlays, applyOverlayReport, requireAdmin)}
+var overlayCommands = []command{declare(KindOverlayReport, applyOverlayReport, requireAdmin)}
 
 // OverlayReport is the body of "overlay.report": a member publishes its end of an overlay. It is idempotent,
 // and has no effect if the overlay or the member's part is gone.
@@ -147,10 +147,6 @@ type OverlayReport struct {
 	NetworkID string `json:"network_id"`
 	MemberID  string `json:"member_id"`
 	Tunnel    Tunnel `json:"tunnel"`
-}
-
-func (b *OverlayReport) requires() Feature {
-	return max(FeatureOverlays, requiredIf(b.Tunnel.Translated, FeatureTranslatedTunnels))
 }
 
 func applyOverlayReport(tx *transaction, b *OverlayReport) (any, error) {

@@ -364,11 +364,3 @@ func TestThousandthAddressCostsAtMostTwiceTheHundredth(t *testing.T) {
 		t.Errorf("%.0f allocations for the 100th address, %.0f for the 1000th", early, late)
 	}
 }
-
-func TestTranslatedTunnelNeedsVersion4(t *testing.T) {
-	for translated, want := range map[bool]Feature{false: 3, true: 4} {
-		if got := (&OverlayReport{Tunnel: Tunnel{Translated: translated}}).requires(); got != want {
-			t.Errorf("translated %v: version %d", translated, got)
-		}
-	}
-}

@@ -14,8 +14,8 @@ const (
 )
 
 var passwordCommands = []command{
-	declare(KindPasswordAttempt, featureBase, applyPasswordAttempt, allowAll),
-	declare(KindTokenGrant, featureBase, applyTokenGrant, allowAll),
+	declare(KindPasswordAttempt, applyPasswordAttempt, allowAll),
+	declare(KindTokenGrant, applyTokenGrant, allowAll),
 }
 
 // PasswordAttempt is the body of "password.attempt": a server tries the cluster's password. Attempts are

@@ -9,7 +9,7 @@ import (
 
 const KindPoolRedefine = "pool.redefine"
 
-var poolRedefineCommands = []command{declare(KindPoolRedefine, FeatureMissingData, applyPoolRedefine, requireAdmin)}
+var poolRedefineCommands = []command{declare(KindPoolRedefine, applyPoolRedefine, requireAdmin)}
 
 // PoolRedefine is the body of "pool.redefine". It is never proposed, but written into a restored state before its only member has
 // created anything. It gives a pool another driver or other keys.

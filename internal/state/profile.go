@@ -30,13 +30,13 @@ const (
 )
 
 var profileCommands = []command{
-	declare(KindProfileCreate, featureBase, applyProfileCreate,
+	declare(KindProfileCreate, applyProfileCreate,
 		requireCreate(func(b *ProfileCreate) (project, feature string) { return b.Profile.Project, ProjectFeatureProfiles })),
-	declare(KindProfileUpdate, featureBase, applyProfileUpdate,
+	declare(KindProfileUpdate, applyProfileUpdate,
 		requireProject(func(_ *readTx, b *ProfileUpdate) string { return b.Profile.Project })),
-	declare(KindProfileRename, featureBase, applyProfileRename,
+	declare(KindProfileRename, applyProfileRename,
 		requireProject(func(_ *readTx, b *ProfileRename) string { return b.Project })),
-	declare(KindProfileDelete, featureBase, applyProfileDelete,
+	declare(KindProfileDelete, applyProfileDelete,
 		requireProject(func(_ *readTx, b *ProfileDelete) string { return b.Project })),
 }
 

@@ -37,10 +37,10 @@ const (
 )
 
 var projectCommands = []command{
-	declare(KindProjectCreate, featureBase, applyProjectCreate, requireAdmin),
-	declare(KindProjectUpdate, featureBase, applyProjectUpdate, requireAdmin),
-	declare(KindProjectRename, featureBase, applyProjectRename, requireAdmin),
-	declare(KindProjectDelete, featureBase, applyProjectDelete, requireAdmin),
+	declare(KindProjectCreate, applyProjectCreate, requireAdmin),
+	declare(KindProjectUpdate, applyProjectUpdate, requireAdmin),
+	declare(KindProjectRename, applyProjectRename, requireAdmin),
+	declare(KindProjectDelete, applyProjectDelete, requireAdmin),
 }
 
 // ProjectCreate is the body of "project.create".

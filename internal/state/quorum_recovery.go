@@ -88,9 +88,9 @@ const (
 )
 
 var quorumRecoveryCommands = []command{
-	declare(KindClusterRecover, featureBase, applyClusterRecover, requireAdmin),
-	declare(KindMemberReadmit, featureBase, applyMemberReadmit, requireAdmin),
-	declare(KindClusterRestore, featureBase, applyClusterRestore, requireAdmin),
+	declare(KindClusterRecover, applyClusterRecover, requireAdmin),
+	declare(KindMemberReadmit, applyMemberReadmit, requireAdmin),
+	declare(KindClusterRestore, applyClusterRestore, requireAdmin),
 }
 
 // ClusterRecover is the body of "cluster.recover". It is never proposed, but written into the local database of a

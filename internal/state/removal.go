@@ -92,9 +92,9 @@ const (
 )
 
 var removalCommands = []command{
-	declare(KindMemberRemove, featureBase, applyMemberRemove, requireAdmin),
-	declare(KindMemberLeave, featureBase, applyMemberLeave, requireAdmin),
-	declare(KindClusterDisable, featureBase, applyClusterDisable, requireAdmin),
+	declare(KindMemberRemove, applyMemberRemove, requireAdmin),
+	declare(KindMemberLeave, applyMemberLeave, requireAdmin),
+	declare(KindClusterDisable, applyClusterDisable, requireAdmin),
 }
 
 // MemberRemove is the body of "member.remove": the removal of a member begins. It is harmless when

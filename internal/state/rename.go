@@ -4,7 +4,7 @@ import "incusd/api"
 
 const KindMemberRename = "member.rename"
 
-var renameCommands = []command{declare(KindMemberRename, featureBase, applyMemberRename, requireAdmin)}
+var renameCommands = []command{declare(KindMemberRename, applyMemberRename, requireAdmin)}
 
 // MemberRename is the body of "member.rename". Everything else that belongs to a member is stored under
 // its ID, and so stays with it: trust, roles, its part of pools and networks, its tokens. The member may be offline.

@@ -225,7 +225,7 @@ func checkNameFreeOn(txn *memdb.Txn, e *Entity, m *Member) error {
 
 const KindReplicaAssign = "replica.assign"
 
-var replicationCommands = []command{declare(KindReplicaAssign, FeatureReplication, applyReplicaAssign, requireAdmin)}
+var replicationCommands = []command{declare(KindReplicaAssign, applyReplicaAssign, requireAdmin)}
 
 // ReplicaAssign is the body of "replica.assign": the owner has chosen another holder, or none. The former holder
 // deletes its replica, but a complete one only when its successor has one. The command is rejected with

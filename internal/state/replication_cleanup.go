@@ -128,7 +128,7 @@ func (tx *transaction) followSnapshots() {
 
 const KindReplicaClean = "replica.clean"
 
-var replicationCleanupCommands = []command{declare(KindReplicaClean, FeatureReplication, applyReplicaClean, requireAdmin)}
+var replicationCleanupCommands = []command{declare(KindReplicaClean, applyReplicaClean, requireAdmin)}
 
 // ReplicaClean is the body of "replica.clean": a member has carried out cleanups. What was added to them since
 // remains to be done.

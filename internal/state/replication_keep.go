@@ -91,9 +91,9 @@ const (
 )
 
 var replicationKeepCommands = []command{
-	declare(KindReplicaReview, FeatureKeptReplicas, applyReplicaReview, requireAdmin),
-	declare(KindDivergedBegin, FeatureKeptReplicas, applyDivergedBegin, requireAdmin),
-	declare(KindDivergedComplete, FeatureKeptReplicas, applyDivergedComplete, requireAdmin),
+	declare(KindReplicaReview, applyReplicaReview, requireAdmin).needs(FeatureKeptReplicas),
+	declare(KindDivergedBegin, applyDivergedBegin, requireAdmin).needs(FeatureKeptReplicas),
+	declare(KindDivergedComplete, applyDivergedComplete, requireAdmin).needs(FeatureKeptReplicas),
 }
 
 // ReplicaReviewed is the body of "replica.review": a member has reviewed its checkpoints. It is rejected with PreconditionFail in

@@ -40,9 +40,9 @@ const (
 )
 
 var replicationPromoteCommands = []command{
-	declare(KindReplicaPromote, FeatureReplication, applyReplicaPromote,
+	declare(KindReplicaPromote, applyReplicaPromote,
 		requireProject(func(tx *readTx, b *ReplicaPromote) string { return tx.projectOfInstance(b.Instance) })),
-	declare(KindReplicaActivate, FeatureReplication, applyReplicaActivate, requireAdmin),
+	declare(KindReplicaActivate, applyReplicaActivate, requireAdmin),
 }
 
 // ReplicaPromote is the body of "replica.promote": the holder takes over without the owner. The command is
@@ -54,8 +54,6 @@ type ReplicaPromote struct {
 	// owner. Command version 4 introduced it.
 	PoolFailed bool `json:"pool_failed,omitempty"`
 }
-
-func (b *ReplicaPromote) requires() Feature { return requiredIf(b.PoolFailed, FeaturePoolFailures) }
 
 func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 	r, ok := replicationTable.get(tx.Txn, primary, b.Instance)

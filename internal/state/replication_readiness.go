@@ -24,8 +24,8 @@ const (
 )
 
 var replicationReadinessCommands = []command{
-	declare(KindReplicaReadiness, FeatureReadiness, applyReplicaReadiness, requireAdmin),
-	declare(KindReplicaRetry, FeatureTakeoverUndo, applyReplicaRetry, requireAdmin),
+	declare(KindReplicaReadiness, applyReplicaReadiness, requireAdmin),
+	declare(KindReplicaRetry, applyReplicaRetry, requireAdmin),
 }
 
 // ReplicaReadiness is the body of "replica.readiness": a member has checked its host for the instances whose

@@ -54,7 +54,7 @@ func (c *ReplicaContent) Equal(other *ReplicaContent) bool { return hashOf(c) ==
 
 const KindReplicaReport = "replica.report"
 
-var replicationRoundCommands = []command{declare(KindReplicaReport, FeatureReplication, applyReplicaReport, requireAdmin)}
+var replicationRoundCommands = []command{declare(KindReplicaReport, applyReplicaReport, requireAdmin)}
 
 // ReplicaReport is the body of "replica.report": the results of a member's rounds. Outdated results are ignored.
 type ReplicaReport struct {
@@ -62,14 +62,8 @@ type ReplicaReport struct {
 }
 
 func (b *ReplicaReport) requires() Feature {
-	hasMemory := func(r RoundResult) bool { return r.Round != nil && r.Round.Memory != 0 }
-	hasProgram := func(r RoundResult) bool {
-		return r.Round != nil && r.Round.Content != nil && len(r.Round.Content.Program) > 0
-	}
 	isInterim := func(r RoundResult) bool { return r.Interim }
-	return max(requiredIf(slices.ContainsFunc(b.Results, hasMemory), FeatureReadiness),
-		requiredIf(slices.ContainsFunc(b.Results, isInterim), FeatureInterimRounds),
-		requiredIf(slices.ContainsFunc(b.Results, hasProgram), FeatureApplications))
+	return requiredIf(slices.ContainsFunc(b.Results, isInterim), FeatureInterimRounds)
 }
 
 // A RoundResult is either a round that is on the holder's disks, or a failure.

@@ -47,7 +47,7 @@ const (
 
 const KindReplicaTakeover = "replica.takeover"
 
-var replicationUndoCommands = []command{declare(KindReplicaTakeover, FeatureTakeoverUndo, applyReplicaTakeover, requireAdmin)}
+var replicationUndoCommands = []command{declare(KindReplicaTakeover, applyReplicaTakeover, requireAdmin)}
 
 // ReplicaTakeover is the body of "replica.takeover": a step of a Takeover. It is rejected with PreconditionFail if
 // the instance has another generation or, for TakeoverUndo, if the takeover is starting or final. Other steps of a final

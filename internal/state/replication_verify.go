@@ -48,7 +48,7 @@ const (
 
 const KindReplicaVerify = "replica.verify"
 
-var replicationVerifyCommands = []command{declare(KindReplicaVerify, FeatureVerification, applyReplicaVerify, requireAdmin)}
+var replicationVerifyCommands = []command{declare(KindReplicaVerify, applyReplicaVerify, requireAdmin)}
 
 // ReplicaVerify is the body of "replica.verify": the owner reports the outcome of a comparison. It is rejected with
 // PreconditionFail in another epoch.

@@ -190,9 +190,9 @@ const (
 )
 
 var rolloutCommands = []command{
-	declare(KindRolloutStart, FeatureRollouts, applyRolloutStart, requireAdmin),
-	declare(KindRolloutControl, FeatureRollouts, applyRolloutControl, requireAdmin),
-	declare(KindRolloutReport, FeatureRollouts, applyRolloutReport, requireAdmin),
+	declare(KindRolloutStart, applyRolloutStart, requireAdmin),
+	declare(KindRolloutControl, applyRolloutControl, requireAdmin),
+	declare(KindRolloutReport, applyRolloutReport, requireAdmin),
 }
 
 // RolloutStart is the body of "rollout.start". It is rejected with Conflict while another rollout is active.

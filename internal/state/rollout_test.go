@@ -2,7 +2,6 @@ package state
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -212,19 +211,6 @@ func TestRolloutStartIsValidated(t *testing.T) {
 		body := rolloutBody(api.RolloutUpgrade)
 		test.change(&body)
 		w.refused(test.want, KindRolloutStart, body)
-	}
-}
-
-func TestRolloutsNeedTheirFormat(t *testing.T) {
-	older, current := clusterAtVersion(t, int(FeatureRollouts)-1).s.View(), newCluster(t).s.View()
-	for kind, body := range map[string]any{
-		KindRolloutStart: RolloutStart{}, KindRolloutControl: RolloutControl{}, KindRolloutReport: RolloutReport{},
-		KindConfigSet: ConfigSet{Set: map[string]string{RebootSchedule: "@daily"}},
-	} {
-		cmd := sampleCommand(t, sample{kind, 1, body})
-		if before, after := Check(&cmd, older), Check(&cmd, current); !errors.Is(before, api.UpgradeUnfinished) || after != nil {
-			t.Errorf("%s: got %v before the upgrade, and %v after it", kind, before, after)
-		}
 	}
 }
 

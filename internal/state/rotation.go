@@ -33,8 +33,8 @@ const (
 )
 
 var rotationCommands = []command{
-	declare(KindClusterCert, featureBase, applyClusterCertificate, requireAdmin),
-	declare(KindMemberCert, featureBase, applyMemberCertificate, requireAdmin),
+	declare(KindClusterCert, applyClusterCertificate, requireAdmin),
+	declare(KindMemberCert, applyMemberCertificate, requireAdmin),
 }
 
 // ClusterCertificate is the body of "cluster.certificate": it replaces the cluster certificate on all

@@ -16,7 +16,7 @@ func (tx *transaction) doubtExpiries() {
 
 const KindSnapshotConfirm = "snapshot.confirm"
 
-var snapshotExpiryCommands = []command{declare(KindSnapshotConfirm, FeatureConfirmedExpiry, applySnapshotConfirm, requireAdmin)}
+var snapshotExpiryCommands = []command{declare(KindSnapshotConfirm, applySnapshotConfirm, requireAdmin).needs(FeatureConfirmedExpiry)}
 
 // SnapshotConfirm is the body of "snapshot.confirm": a member has read the records of its snapshots. Each unconfirmed one gets the
 // later of the two dates.

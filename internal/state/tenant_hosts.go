@@ -63,12 +63,9 @@ func (v *View) namesNetwork(p *Project, name string) bool {
 	return inInstance || inProfile || slices.Contains(api.ParseList(p.Config[restrictedNetworks]), name)
 }
 
-// keepHostNames sets includeHostsKey on the tenants' bridges, if the command has enabled FeatureTenantHostNames. Their containers may
-// depend on those names. The revisions stay, because nothing changes on the members.
+// keepHostNames sets includeHostsKey on the tenants' bridges, whose containers may depend on those names. The revisions stay,
+// because nothing changes on the members.
 func (tx *transaction) keepHostNames() {
-	if tx.has(FeatureTenantHostNames) || !FeatureTenantHostNames.in(commandVersion(tx.Txn)) {
-		return
-	}
 	setting := map[string]string{includeHostsKey: "true"}
 	for _, e := range tx.view().tenantBridges(isUnset) {
 		e = e.Clone()

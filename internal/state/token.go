@@ -158,8 +158,8 @@ const (
 )
 
 var tokenCommands = []command{
-	declare(KindTokenIssue, featureBase, applyTokenIssue, requireAdmin),
-	declare(KindTokenRevoke, featureBase, applyTokenRevoke, requireAdmin),
+	declare(KindTokenIssue, applyTokenIssue, requireAdmin),
+	declare(KindTokenRevoke, applyTokenRevoke, requireAdmin),
 }
 
 // TokenIssue is the body of "token.issue". In the same command an earlier live token for Name is revoked,
@@ -167,11 +167,6 @@ var tokenCommands = []command{
 // the token replaces. It is rejected with MemberOnline if the member to replace is online.
 type TokenIssue struct {
 	Token Token `json:"token"`
-}
-
-func (b *TokenIssue) requires() Feature {
-	return max(requiredIf(b.Token.Returns, FeatureAwaitedMembers), requiredIf(b.Token.Witness, FeatureWitnesses),
-		requiredIf(b.Token.MeshEndpoint != "", FeatureMesh))
 }
 
 func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {

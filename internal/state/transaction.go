@@ -66,9 +66,7 @@ type transaction struct {
 // follow ends every command: it updates the rows that depend on those that the command has changed. An error rejects
 // the command. strict is for commands that configure replication; see followReplications.
 func (tx *transaction) follow(strict bool) error {
-	tx.keepProjectsOpen()
-	tx.keepHostNames()
-	tx.keepKeysTested()
+	tx.migrate()
 	tx.followAwaited()
 	if err := tx.followOverlays(); err != nil {
 		return err

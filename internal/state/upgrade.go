@@ -14,7 +14,7 @@ import (
 
 const KindClusterUpgrade = "cluster.upgrade"
 
-var upgradeCommands = []command{declare(KindClusterUpgrade, featureBase, applyClusterUpgrade, requireAdmin)}
+var upgradeCommands = []command{declare(KindClusterUpgrade, applyClusterUpgrade, requireAdmin)}
 
 // ClusterUpgrade is the body of "cluster.upgrade": all members support that command version. It is rejected
 // with Conflict if Members omits a member whose row has a lower version, and while a rollout holds the format. It is idempotent.
@@ -57,6 +57,27 @@ func commandVersion(txn *memdb.Txn) int {
 		}
 	}
 	return lowest
+}
+
+// IsOutdated reports whether the store has a format before MinCommandVersion. Its members then run only Raft and membership.
+func (v *View) IsOutdated() bool {
+	return v.CommandVersion() > 0 && v.CommandVersion() < MinCommandVersion
+}
+
+// OutdatedError returns the refusal of a request to an outdated store.
+func (v *View) OutdatedError() *api.Error {
+	return api.Errorf(api.UpgradeUnfinished, "The cluster state has format %d, and services start only when all members run incusd 0.%d.0 or later",
+		v.CommandVersion(), MinCommandVersion).WithHint("%s", UpgradeAdvice)
+}
+
+// UpgradeAdvice is the hint for a cluster with a member that is older than MinCommandVersion.
+const UpgradeAdvice = "stop incusd on all members, and upgrade them together; or upgrade all of them to 0.5.0 first"
+
+// membershipKinds are the commands that an outdated store accepts: those that keep its quorum, remove a member that will never be
+// upgraded, and raise the format. Every release can decode them.
+var membershipKinds = []string{
+	KindLeaderElected, KindLeaderSweep, KindMemberLiveness, KindMemberRole, KindMemberStopping, KindMemberAddress, KindMemberReadmit,
+	KindMemberLeave, KindMemberRemove, KindClusterUpgrade,
 }
 
 // CheckFormat fails with api.StoreTooNew if the cluster has a command version that this build lacks, as after a downgrade.

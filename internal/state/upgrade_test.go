@@ -132,7 +132,7 @@ func (b *needsNext) requires() Feature {
 }
 
 func TestNewFieldIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
-	v := declare("test.next", featureBase, func(*transaction, *needsNext) (any, error) { return nil, nil }, requireAdmin)
+	v := declare("test.next", func(*transaction, *needsNext) (any, error) { return nil, nil }, requireAdmin)
 	for body, want := range map[string]Feature{`{}`: 0, `{"field":"x"}`: CommandVersion} {
 		if st, err := v.decode([]byte(body)); err != nil || st.requires != want {
 			t.Errorf("%s needs version %d, want %d (%v)", body, st.requires, want, err)
@@ -144,9 +144,23 @@ func TestNewFieldIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 	}
 }
 
+func TestOutdatedStoreAcceptsOnlyMembershipCommands(t *testing.T) {
+	for version := 1; version <= MinCommandVersion; version++ {
+		view := clusterAtVersion(t, version).s.View()
+		for kind, isMembership := range map[string]bool{
+			KindClusterUpgrade: true, KindMemberRemove: true, KindConfigSet: false, KindInstancePower: false, KindMemberAdmit: false,
+		} {
+			err := Check(&Command{Kind: kind, Version: 1, Body: []byte("{}")}, view)
+			if accepts := isMembership || version == MinCommandVersion; accepts && err != nil || !accepts && !errors.Is(err, api.UpgradeUnfinished) {
+				t.Errorf("%s in format %d: %v", kind, version, err)
+			}
+		}
+	}
+}
+
 func TestNewKindIsRefusedWhileAMemberDoesNotKnowIt(t *testing.T) {
 	const kind = "test.next"
-	commands[kind] = declare(kind, CommandVersion, func(*transaction, *struct{}) (any, error) { return nil, nil }, requireAdmin)
+	commands[kind] = declare(kind, func(*transaction, *struct{}) (any, error) { return nil, nil }, requireAdmin).needs(CommandVersion)
 	defer delete(commands, kind)
 	for known, want := range map[int]error{CommandVersion - 1: api.UpgradeUnfinished, CommandVersion: nil} {
 		cmd := Command{Kind: kind, Version: 1, Body: []byte("{}")}

@@ -170,8 +170,8 @@ const (
 )
 
 var volumeReplaceCommands = []command{
-	declare(KindVolumeSettle, FeatureVolumeGroups, applyVolumeSettle, requireAdmin),
-	declare(KindVolumeRestored, FeatureVolumeGroups, applyVolumeRestored, requireAdmin),
+	declare(KindVolumeSettle, applyVolumeSettle, requireAdmin),
+	declare(KindVolumeRestored, applyVolumeRestored, requireAdmin),
 }
 
 // VolumeSettle is the body of "volume.settle": the member of a volume has done what the phase of its VolumeReplacement asks for.

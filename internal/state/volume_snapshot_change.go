@@ -19,17 +19,17 @@ const (
 )
 
 var snapshotCommands = []command{
-	declare(KindSnapshotCreate, FeatureSnapshots, applySnapshotCreate,
+	declare(KindSnapshotCreate, applySnapshotCreate,
 		requireParents(func(_ *readTx, b *SnapshotCreate) []string {
 			return append([]string{b.Parent}, slices.Sorted(maps.Keys(b.Volumes))...)
 		})),
-	declare(KindSnapshotAdd, FeatureSnapshots, applySnapshotAdd, authorizeSnapshotAdd),
-	declare(KindSnapshotSettle, FeatureSnapshots, applySnapshotSettle, requireAdmin),
-	declare(KindSnapshotDelete, FeatureSnapshots, applySnapshotDelete,
+	declare(KindSnapshotAdd, applySnapshotAdd, authorizeSnapshotAdd),
+	declare(KindSnapshotSettle, applySnapshotSettle, requireAdmin),
+	declare(KindSnapshotDelete, applySnapshotDelete,
 		requireParents(func(tx *readTx, b *SnapshotDelete) []string { return tx.parentsOfSnapshot(b.ID) })),
-	declare(KindSnapshotRename, FeatureSnapshots, applySnapshotRename,
+	declare(KindSnapshotRename, applySnapshotRename,
 		requireProject(func(tx *readTx, b *SnapshotRename) string { return tx.projectOfSnapshot(b.ID) })),
-	declare(KindSnapshotUpdate, FeatureSnapshots, applySnapshotUpdate,
+	declare(KindSnapshotUpdate, applySnapshotUpdate,
 		requireParents(func(tx *readTx, b *SnapshotUpdate) []string { return tx.parentsOfSnapshot(b.ID) })),
 }
 
@@ -54,10 +54,6 @@ type SnapshotCreate struct {
 
 	// scheduledPart is Snapshot.ScheduledPart. Only createParts sets it.
 	scheduledPart bool
-}
-
-func (b *SnapshotCreate) requires() Feature {
-	return max(requiredIf(b.Startup, FeatureStartupSnapshots), requiredIf(len(b.Volumes) > 0, FeatureVolumeGroups))
 }
 
 func applySnapshotCreate(tx *transaction, b *SnapshotCreate) (any, error) {
@@ -106,15 +102,6 @@ type SnapshotAdd struct {
 	Snapshots  []Snapshot `json:"snapshots"`
 	// Recovered says that an administrator has found the data in the parent's pool, so the project's rules do not apply.
 	Recovered bool `json:"recovered,omitempty"`
-}
-
-func (b *SnapshotAdd) requires() Feature {
-	required := featureBase
-	for _, s := range b.Snapshots {
-		required = max(required, requiredIf(len(s.ImportedFrom) > 0, FeatureImportIdentity), requiredIf(s.Startup, FeatureStartupSnapshots),
-			requiredIf(len(s.Parts) > 0, FeatureVolumeGroups))
-	}
-	return required
 }
 
 func applySnapshotAdd(tx *transaction, b *SnapshotAdd) (any, error) {

@@ -28,19 +28,21 @@ var scheduleTable = &table[SnapshotSchedule]{
 // SnapshotSchedules returns the schedules that are in force on all members.
 func (v *View) SnapshotSchedules() []*SnapshotSchedule { return scheduleTable.list(v.txn, primary) }
 
+// enableStoredSchedules makes followParents put the schedules into force that were stored before there were snapshots.
+func (tx *transaction) enableStoredSchedules() {
+	for _, i := range instanceTable.list(tx.Txn, primary) {
+		tx.parents = append(tx.parents, i.ID)
+	}
+	for _, e := range entitiesOf(tx.Txn, EntityVolume) {
+		tx.parents = append(tx.parents, e.ID)
+	}
+}
+
 // followParents ends every command. It drops the snapshots of the parents that are gone, and updates the schedules of those
 // that have changed. Doing this last lets a command drop a row and put it back.
 func (tx *transaction) followParents() {
-	if !tx.has(FeatureSnapshots) {
-		if !FeatureSnapshots.in(commandVersion(tx.Txn)) {
-			return
-		}
-		for _, i := range instanceTable.list(tx.Txn, primary) { // stored schedules come into force with the upgrade
-			tx.parents = append(tx.parents, i.ID)
-		}
-		for _, e := range entitiesOf(tx.Txn, EntityVolume) {
-			tx.parents = append(tx.parents, e.ID)
-		}
+	if !tx.has(FeatureSnapshots) && !FeatureSnapshots.in(commandVersion(tx.Txn)) {
+		return
 	}
 	for _, id := range slices.Compact(tx.parents) {
 		p, exists := subjectByID(tx.Txn, id)

@@ -87,9 +87,9 @@ const (
 )
 
 var warningCommands = []command{
-	declare(KindWarningReport, featureBase, applyWarningReport, requireAdmin),
-	declare(KindWarningStatus, featureBase, applyWarningStatus, requireAdmin),
-	declare(KindWarningDelete, featureBase, applyWarningDelete, requireAdmin),
+	declare(KindWarningReport, applyWarningReport, requireAdmin),
+	declare(KindWarningStatus, applyWarningStatus, requireAdmin),
+	declare(KindWarningDelete, applyWarningDelete, requireAdmin),
 }
 
 // WarningReport is the body of "warning.report": the leader has seen problems, or has seen that the causes

@@ -65,15 +65,14 @@ func (s *Service) Issue(ctx context.Context, name string, requestor *api.EventRe
 	return s.issue(ctx, name, newMember, requestor)
 }
 
-// IssueWitness is Issue for a witness. It fails with UpgradeUnfinished while a member runs an older version.
+// IssueWitness is Issue for a witness.
 func (s *Service) IssueWitness(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error) {
 	return s.issue(ctx, name, newWitness, requestor)
 }
 
 // IssueReplacement is Issue for a server that takes the place of the offline or former member called name. An offline
 // member is removed at the moment when the server becomes a member. IssueReplacement fails with MemberNotFound for a name
-// that no member can have had, with MemberOnline while the member takes part in the cluster, and with UpgradeUnfinished
-// for a former member while a member runs an older version.
+// that no member can have had, and with MemberOnline while the member takes part in the cluster.
 func (s *Service) IssueReplacement(ctx context.Context, name string, requestor *api.EventRequestor) (*state.Token, error) {
 	t, err := s.issue(ctx, name, successor, requestor)
 	if errors.Is(err, api.MemberOnline) { // the user may have followed a hint about a former member of that name

@@ -1,3 +1,3 @@
-// Package upgrade tests clusters that members of several builds share: those of the released version,
-// with all that is in them, and those of the present sources.
+// Package upgrade takes servers and clusters of every release to the present sources, with all that is in them. Only the last
+// release runs beside this build; the others are upgraded with all daemons stopped.
 package upgrade

@@ -66,7 +66,7 @@ func (d *downgrade) backupFile() string {
 func (d *downgrade) steps() [][]string {
 	const indent = "       "
 	var steps [][]string
-	for _, text := range regexp.MustCompile(`(?m)^\d\. `).Split(d.find(`(?s)\n## Downgrade\n(.*?)\n## `), -1)[1:] {
+	for _, text := range regexp.MustCompile(`(?m)^\d\. `).Split(d.find(`(?s)\n## Downgrade\n(.*)`), -1)[1:] {
 		var commands []string
 		for _, command := range regexp.MustCompile(`(?m)^`+indent+`(.*<<EOF\n(?s:.*?)EOF|.*)$`).FindAllString(text, -1) {
 			commands = append(commands, strings.ReplaceAll(command, indent, ""))
@@ -120,10 +120,7 @@ func (d *downgrade) execute(s *servers.Server, command, released string) {
 	case command == "sudo systemctl start incus":
 		s.Start()
 	case command == "incus cluster doctor": // a member may still report what it found before it rejoined
-		servers.Eventually(d.t, "the doctor finds no problem", func() error {
-			_, err := s.Try(d.t.Context(), "cluster", "doctor")
-			return err
-		})
+		awaitCleanDoctor(s)
 	default:
 		d.shell(s, command)
 	}

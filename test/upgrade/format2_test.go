@@ -1,8 +1,6 @@
 package upgrade
 
 import (
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -56,83 +54,13 @@ func TestFormat2ClusterIsUpgradedUnderARunningContainer(t *testing.T) {
 	const cloudInitID = "config get c volatile.cloud-init.instance-id"
 	id := incus(cloudInitID)
 
-	// While one member is older, all apply the old rules.
-	first.Stop(syscall.SIGKILL)
-	first.Bin = binaries.Dir
-	first.Start()
-	incus("config set c limits.memory=128MiB cloud-init.user-data=a")
+	stopAll(members, syscall.SIGKILL)
+	startAll(members, binaries.Dir)
+	awaitNewestFormat(first)
+	incus(ownProfiles)
+	incus("config set c limits.memory=128MiB")
 	incus("config device add c z unix-char source=/dev/zero path=/dev/z")
-	if incus(cloudInitID) != id || members[1].Incus("config", "show", "c") != incus("config show c") {
-		t.Error("the members of a mixed cluster apply different rules")
-	}
-	refused(ownProfiles, "upgrade")
 	refused("start shifted --project t", "restricted source path")
-
-	// Instances of both builds are copied, rebuilt and deleted through both. An old member could not read a row with a new
-	// field, and would delete an instance in a new phase.
-	incus("copy old to-new --target m1")
-	members[1].Incus("copy", "to-new", "to-old", "--target", "m3")
-	for _, line := range []string{"copy old to-new --refresh", "copy to-new to-old --refresh", "start to-new to-old"} {
-		incus(line)
-	}
-	members[2].Restart(members[2].Bin) // which reads its snapshot and log again
-	for _, s := range members {
-		if got := s.Incus("list", "-c", "ns", "-f", "csv", "to-") + s.Incus("file",
-			"pull", "to-old/marker", "-"); got != "to-new,RUNNING\nto-old,RUNNINGkept" {
-			t.Errorf("through %s: %q", s.Name, got)
-		}
-	}
-	refused("config set to-new placement.group=a", "all members")
-	if said, err := first.Try(t.Context(), "cluster", "evacuate", "m3", "--force"); err != nil ||
-		!strings.Contains(said, "finish the upgrade") {
-		t.Errorf("an evacuation says %q, %v", said, err)
-	}
-	if got := incus("list -c sL -f csv to-old"); got != "STOPPED,m3" {
-		t.Errorf("after the evacuation: %s", got)
-	}
-	incus("cluster restore m3 --force")
-	members[1].Incus("delete", "-f", "to-new")
-	incus("delete -f to-old")
-
-	// An upgraded member exports, serves a volume's files, and imports an instance. Whatever needs a new row is refused.
-	archive, volumeArchive := filepath.Join(t.TempDir(), "instance.tar.gz"), filepath.Join(t.TempDir(), "volume.tar.gz")
-	incus("create tiny exported --no-profiles -s local --target m1")
-	incus("export exported " + archive)
-	incus("storage volume export local v " + volumeArchive)
-	incus("import " + archive + " imported")
-	if got := members[1].Incus("list", "-c", "nL", "-f", "csv",
-		"imported") + incus("storage volume file pull local v/f -"); got != "imported,m1kept" {
-		t.Errorf("imported instance and volume file: %q", got)
-	}
-	for _, line := range []string{
-		"snapshot create imported", "storage volume snapshot create local v", "storage volume copy local/v local/copy",
-		"storage volume import local " + volumeArchive + " copy", "storage volume import local " + volumeArchive + " --target m2",
-		"import " + archive + " elsewhere --target m2", "query -X POST -d {} /1.0/instances/imported/backups",
-		"config set c replication.interval=1m", "profile set default replication.interval=1m",
-		"create tiny r --target m1 -c replication.target=m2",
-		"project set t restricted.replication.interval=5m",
-	} {
-		refused(line+" --verbose", "upgrade_unfinished")
-	}
-	refused("config set old replication.interval=1m", "replication.interval") // its owner does not know the key
-	members[1].Incus("delete", "exported", "imported")
-	for _, s := range members[:2] { // the old member ignores the field
-		add := exec.CommandContext(t.Context(), filepath.Join(binaries.Dir, "incus"), "cluster", "add", "w", "--witness", "--verbose")
-		add.Env = s.Env()
-		if said, _ := add.CombinedOutput(); !strings.Contains(string(said), "upgrade_unfinished") ||
-			incus("cluster list-tokens -f csv") != "" {
-			t.Errorf("a witness through %s: %s", s.Name, said)
-		}
-	}
-
-	for _, s := range members[1:] {
-		s.Restart(binaries.Dir)
-	}
-	servers.Eventually(t, "the upgrade finishes", func() error {
-		_, err := first.Try(t.Context(), strings.Fields(ownProfiles)...)
-		return err
-	})
-	first.Restart(binaries.Dir)
 	incus("config set c cloud-init.user-data=b")
 	if incus(cloudInitID) == id {
 		t.Error("the cloud-init ID is not renewed")

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"incusd/internal/state"
@@ -49,7 +50,8 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	}
 	write := func(instance, word string) { first.Incus("exec", instance, "--", "sh", "-c", "echo "+word+" >>/log") }
 
-	// a and b run throughout, and each is protected by a replica on the other's member. c is moved.
+	// a and b are each protected by a replica on the other's member, so they restart if the upgrade outlasts their leases.
+	// c is moved.
 	servers.Form(members[:1])
 	for _, line := range []string{
 		"storage create local dir", "network create ov0 bridge.mode=overlay ipv4.address=10.8.0.1/24 ipv6.address=none",
@@ -76,69 +78,23 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	incus("config set a replication.failover=auto")
 	incus("config set b replication.failover=auto")
 	awaitProtected(first, "a", "b")
-	const listAddresses, listProcesses = "list -c n4 -f csv", "list -c np -f csv ^[ab]$"
+	const listAddresses = "list -c n4 -f csv"
 	addresses := servers.Await(t, `^(?:\w,10\.8\..*\n?){3}$`, func() string { return incus(listAddresses) })
-	processes, before := incus(listProcesses), content(t, first)
+	before := content(t, first)
 	checkForward := forwardTo(first, "a", "b")
 
-	// Rounds and moves work from the new build to the old one, and back.
-	first.Restart(binaries.Dir)
-	awaitProtected(first, "a", "b")
-	checkForward(members...)
-	checkACLsAreRefused(first)
-	checkBackupsAreRefused(first)
-	checkApplicationsAreRefused(first, second)
-	for _, name := range instances {
-		write(name, "mixed")
-		second.Incus("snapshot", "create", name, "mixed")
-	}
-	incus("replica sync b")
-	second.Incus("replica", "sync", "a")
-	incus("move c --target m1 --stateless --refresh")
-	write("c", "moved")
-	// The old build has no call that checks several moves.
-	if plan := incus("cluster evacuate m1 --dry-run --format yaml"); strings.Count(plan, "action: migrate") != 2 {
-		t.Errorf("the plan for a and c is %s", plan)
-	}
-	second.Incus("move", "c", "--target", "m3", "--stateless", "--refresh")
-	expect("list -c sL -f csv c", "RUNNING,m3")
-
-	// The old build imports an archive of the new one. The new one stores nothing that the old one could not read.
-	archive := filepath.Join(t.TempDir(), "d.tar.gz")
-	incus("create tiny d --target m1 -c snapshots.schedule=@startup")
-	incus("start d")
-	incus("export d " + archive)
-	incus("delete -f d")
-	for _, s := range []*servers.Server{second, first} {
-		said, err := s.Try(t.Context(), "import", archive)
-		if err != nil || strings.Contains(said, "not all cluster members are upgraded") != (s == first) {
-			t.Errorf("an import on %s says %q, %v", s.Name, said, err)
-		}
-		expect("list -c LS -f csv d", s.Name+",1")
-		incus("delete d")
-	}
-	if said, err := first.Try(t.Context(), "storage", "create", "new", "dir"); err == nil ||
-		!strings.Contains(said, "new dir --target MEMBER") {
-		t.Errorf("a creation in one step says %q, %v", said, err)
-	}
-	requireFailoverKeysRefused(members, first)
-	requireFailoverKeysRefused(members, second)
-	if format := storeFormat(first); format != "3" {
-		t.Errorf("the mixed cluster has the format %s", format)
-	}
-
 	// The old build may have damaged a replica. It is verified once the upgrade is complete.
-	if said, err := first.Try(t.Context(), "replica", "verify", "a"); err == nil || !strings.Contains(said, "requires that all members") {
-		t.Errorf("a verification in the mixed cluster says %q, %v", said, err)
-	}
 	damaged, _ := filepath.Glob(filepath.Join(second.Dir, "storage-pools/local/snapshots/round-replica-*/rootfs/log"))
 	if len(damaged) == 0 || os.Truncate(damaged[len(damaged)-1], 0) != nil {
 		t.Fatalf("cannot damage the replica in %q", damaged)
 	}
 
-	upgradeSourceOfMove(third, second, "c")
-	requireFailoverKeysRefused(members, second)
-	ownerOfC := upgradeTargetOfMove(third, second, "c")
+	// The new build has to roll back a move that the old one has begun.
+	move := holdMove(second, third, "c")
+	stopAll(members, syscall.SIGKILL)
+	startAll(members, binaries.Dir)
+	move.release()
+	move.requireEndedOn(second, third)
 	for _, s := range members {
 		awaitNewestFormat(s)
 		servers.Eventually(t, s.Name+" has everything", func() error { return same(before, s) })
@@ -149,26 +105,33 @@ func TestFormat3ClusterIsUpgradedWithMovesAndReplicas(t *testing.T) {
 	servers.Await(t, `verified_at`, func() string { return incus("replica show b") })
 	awaitProtected(first, "a", "b")
 	checkForward(members...)
-	expect(listProcesses, processes)
-	for _, setting := range failoverSettings {
-		incus("config set " + setting)
-		key, value, _ := strings.Cut(setting, "=")
-		if got := second.Incus("config", "get", key); got != value {
-			t.Errorf("%s is %q after the upgrade, want %s", key, got, value)
-		}
+	expect("list -c nsL -f csv", "a,RUNNING,m1\nb,RUNNING,m2\nc,RUNNING,m2")
+	for _, name := range instances {
+		write(name, "new")
+		incus("snapshot create " + name + " new")
 	}
+	incus("move c --target m3 --stateless --refresh")
+	incus("config set cluster.failover_timeout=40")
 	servers.Await(t, `failover_timeout: 40`, func() string { return incus("replica show a") })
 
-	// The switchovers send only what has changed since the rounds of the mixed cluster.
+	// The switchovers send only what has changed since the rounds of the old build.
 	incus("replica promote a")
 	incus("replica promote b")
-	expect("list -c nsLS -f csv", "a,RUNNING,m2,2\nb,RUNNING,m1,2\nc,RUNNING,"+ownerOfC.Name+",2")
+	expect("list -c nsLS -f csv", "a,RUNNING,m2,2\nb,RUNNING,m1,2\nc,RUNNING,m3,2")
 	awaitProtected(first, "a", "b")
 	servers.Await(t, "^"+regexp.QuoteMeta(addresses)+"$", func() string { return incus(listAddresses) })
 	checkForward(members...)
-	for name, log := range map[string]string{"a": "old\nmixed", "b": "old\nmixed", "c": "old\nmixed\nmoved"} {
-		expect("exec "+name+" -- cat /log", log)
+	for _, name := range instances {
+		expect("exec "+name+" -- cat /log", "old\nnew")
 		incus("snapshot restore " + name + " old")
 		expect("exec "+name+" -- cat /log", "old")
+	}
+}
+
+// awaitProtected waits until the holder of each instance would take over from its owner.
+func awaitProtected(s *servers.Server, instances ...string) {
+	s.T.Helper()
+	for _, name := range instances {
+		servers.Await(s.T, `(?m)^failover: protected$`, func() string { return s.Incus("replica", "show", name) })
 	}
 }

@@ -22,6 +22,7 @@ func TestFormat4IsUpgradedAndDowngraded(t *testing.T) {
 	released := releases.Build(t, releases.V040)
 	t.Run("a cluster with applications", func(t *testing.T) { upgradeApplications(t, released) })
 	t.Run("a server that then joins", func(t *testing.T) { joinWithData(t, released) })
+	t.Run("a host that shuts down meanwhile", func(t *testing.T) { shutDownMeanwhile(t, released) })
 	t.Run("a server alone", func(t *testing.T) { downgradeAlone(t, released, refusalOf040) })
 }
 
@@ -33,7 +34,7 @@ func upgradeApplications(t *testing.T, released string) {
 		t.Skip("the test has no network of its own")
 	}
 	members := servers.New(t, released, 3)
-	first, second := members[0], members[1]
+	first := members[0]
 	s := deployServices(members)
 	s.check()
 	releasedBackups := s.backUp("released")
@@ -41,29 +42,23 @@ func upgradeApplications(t *testing.T, released string) {
 	guide := newDowngrade(members, refusalOf040)
 	guide.backUp()
 
-	// Each build restores the backups of the other one. A member can return to the old build while the cluster is mixed.
-	first.Restart(binaries.Dir)
-	for _, leader := range members[:2] {
-		makeLeader(leader)
-		s.check()
-	}
-	mixedBackups := s.backUp("mixed")
-	s.checkCopy(first, "web2", releasedBackups, "released")
-	s.checkCopy(second, "web1", mixedBackups, "mixed")
-	if format := storeFormat(first); format != "4" {
-		t.Errorf("the mixed cluster has the format %s", format)
-	}
+	// A member that waits for the others leaves its containers alone, and can return to the old build.
+	first.Stop(syscall.SIGTERM)
+	spawn(first, binaries.Dir)
+	awaitRefusal(first, advice, "list")
+	s.awaitPort("8080", true)
+	s.requireFiltered()
 	first.Restart(released)
 	s.check()
 
-	for _, m := range members {
-		m.Restart(binaries.Dir)
-	}
+	stopAll(members, syscall.SIGTERM)
+	startAll(members, binaries.Dir)
 	for _, m := range members {
 		awaitNewestFormat(m)
 		servers.Eventually(t, m.Name+" has everything", func() error { return same(before, m) })
 	}
 	upgradedBackups := s.backUp("upgraded")
+	s.checkCopy(first, "web2", releasedBackups, "released")
 	s.incus("backup restore --yes web1 " + releasedBackups["web1"])
 	s.expect("exec web1 -- cat /data", "released")
 	s.track("web1")                                   // the restore has restarted it
@@ -290,7 +285,7 @@ func joinWithData(t *testing.T, released string) {
 	if err := os.WriteFile(preseed, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if output, err := s.Try(t.Context(), "admin", "init", "--preseed", preseed); !strings.Contains(fmt.Sprint(output, err), "0.5.0 or later on all") {
+	if output, err := s.Try(t.Context(), "admin", "init", "--preseed", preseed); !strings.Contains(fmt.Sprint(output, err), "can join only") {
 		t.Fatalf("the join of a cluster of 0.4.0: %v\n%s", err, output)
 	}
 	member.Restart(binaries.Dir)
@@ -299,4 +294,32 @@ func joinWithData(t *testing.T, released string) {
 	if after, marker := member.Incus(list...), member.Incus("exec", "web", "--", "cat", "/data/marker"); after != before || marker != "kept" {
 		t.Errorf("the list %q has become %q, and the volume has %q", before, after, marker)
 	}
+}
+
+// shutDownMeanwhile requires that a member which waits for the others stops its container for a reboot, and starts it after the upgrade.
+func shutDownMeanwhile(t *testing.T, released string) {
+	servers.NeedContainers(t)
+	members := servers.New(t, released, 2)
+	first := members[0]
+	servers.Form(members[:1])
+	first.Incus("storage", "create", "local", "dir")
+	first.Incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	first.Launch("tiny", "web", "--storage", "local")
+	members[1].Start()
+	members[1].Join(first.Incus("cluster", "add", "-q", "m2"))
+	pid := first.Incus("list", "-c", "p", "-f", "csv")
+	stopAll(members, syscall.SIGTERM)
+
+	spawn(first, binaries.Dir)
+	awaitRefusal(first, "do not answer: m2", "list")
+	if _, err := os.Stat("/proc/" + pid); err != nil {
+		t.Fatalf("the container has not kept running: %v", err)
+	}
+	first.Incus("admin", "shutdown")
+	first.Stop(0)
+	if _, err := os.Stat("/proc/" + pid); err == nil {
+		t.Error("the container runs after the shutdown")
+	}
+	startAll(members, binaries.Dir)
+	servers.Await(t, "^RUNNING$", func() string { return first.Incus("list", "-c", "s", "-f", "csv") })
 }

@@ -67,10 +67,7 @@ func upgradeByRollout(t *testing.T, released string) {
 	for _, h := range c.members {
 		servers.Eventually(t, h.Name+" has everything", func() error { return same(before, h.Server) })
 	}
-	servers.Eventually(t, "the doctor reports no error", func() error {
-		_, err := first.Try(t.Context(), "cluster", "doctor")
-		return err
-	})
+	awaitCleanDoctor(first.Server)
 	first.incus("backup restore --yes db " + c.backups["released"])
 	first.await("exec db -- cat /data/log", "^released$")
 }

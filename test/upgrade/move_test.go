@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 
-	"incusd/test/internal/binaries"
 	"incusd/test/internal/servers"
 )
 
@@ -20,8 +18,7 @@ echo '[ -e /hold ] && : >/stopping; while [ -e /hold ]; do sleep 1; done' >rootf
 type heldMove struct {
 	source, target *servers.Server
 	instance       string
-	pid            string     // of the container's init
-	done           chan error // receives the result of incus move
+	pid            string // of the container's init
 }
 
 // findInRoots returns the files of that name at the top of a member's root volumes.
@@ -33,15 +30,11 @@ func findInRoots(s *servers.Server, name string) []string {
 func holdMove(source, target *servers.Server, instance string) *heldMove {
 	t := source.T
 	t.Helper()
-	m := &heldMove{source: source, target: target, instance: instance, done: make(chan error, 1)}
+	m := &heldMove{source: source, target: target, instance: instance}
 	m.pid = source.Incus("list", "-c", "p", "-f", "csv", "^"+instance+"$")
 	source.Incus("config", "set", instance, "boot.host_shutdown_timeout=300")
 	source.Incus("exec", instance, "--", "sh", "-c", "rm -f /stopping; : >/hold")
-	client := *source // the test changes the server meanwhile
-	go func() {
-		_, err := client.Try(t.Context(), "move", instance, "--target", target.Name, "--stateless", "--refresh")
-		m.done <- err
-	}()
+	servers.Background(t, source.Env(), filepath.Join(source.Bin, "incus"), "move", instance, "--target", target.Name, "--stateless", "--refresh")
 	servers.Eventually(t, "the move shuts the container down", func() error {
 		if len(findInRoots(source, "stopping")) == 0 || len(findInRoots(target, "hold")) == 0 {
 			return fmt.Errorf("the source has %q, and the target %q", findInRoots(source, "stopping"), findInRoots(target, "hold"))
@@ -83,38 +76,4 @@ func (m *heldMove) requireEndedOn(owner, other *servers.Server) {
 		_, err = owner.Try(t.Context(), "config", "unset", m.instance, "boot.host_shutdown_timeout") // refused during a move
 		return err
 	})
-}
-
-// upgradeSourceOfMove upgrades a member during a move away from it. A clean stop would wait for the move, so the daemon is
-// killed, and the new build has to roll back what the old one has begun.
-func upgradeSourceOfMove(source, target *servers.Server, instance string) {
-	source.T.Helper()
-	m := holdMove(source, target, instance)
-	source.Stop(syscall.SIGKILL)
-	m.release()
-	source.Bin = binaries.Dir
-	source.Start()
-	if err := <-m.done; err == nil {
-		source.T.Error("the move has succeeded without its source")
-	}
-	m.requireEndedOn(source, target)
-}
-
-// upgradeTargetOfMove upgrades the last old member during a move to it, so the store changes its format with the move in it.
-// The move completes, unless the target's restart takes too long. upgradeTargetOfMove returns the instance's owner.
-func upgradeTargetOfMove(source, target *servers.Server, instance string) (owner *servers.Server) {
-	source.T.Helper()
-	m := holdMove(source, target, instance)
-	target.Stop(syscall.SIGKILL)
-	target.Bin = binaries.Dir
-	target.Start()
-	awaitNewestFormat(source)
-	m.release()
-	if err := <-m.done; err != nil {
-		source.T.Log("the move was rolled back:", err)
-		m.requireEndedOn(source, target)
-		return source
-	}
-	m.requireEndedOn(target, source)
-	return target
 }

@@ -3,10 +3,12 @@ package upgrade
 import (
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -31,86 +33,89 @@ func TestMain(m *testing.M) {
 
 //test:long
 func TestReleasedDataStayWhole(t *testing.T) {
-	bin := releases.Build(t, releases.V010)
-	t.Run("of a cluster", func(t *testing.T) { upgradeCluster(t, bin) })
-	t.Run("of a server alone", func(t *testing.T) { upgradeAlone(t, bin) })
-	t.Run("of a server that was changed often", func(t *testing.T) { upgradeGrown(t, bin) })
+	for n, commit := range []string{releases.V010, releases.V020, releases.V030, releases.V040, releases.V050} {
+		t.Run(fmt.Sprint("format ", n+1), func(t *testing.T) {
+			bin := releases.Build(t, commit)
+			for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} {
+				t.Run("a cluster is "+signal.String(), func(t *testing.T) { upgradeCluster(t, bin, signal) })
+				t.Run("a server alone is "+signal.String(), func(t *testing.T) { upgradeAlone(t, bin, signal) })
+			}
+			if commit == releases.V010 {
+				t.Run("a server that was changed often", func(t *testing.T) { upgradeGrown(t, bin) })
+			}
+		})
+	}
 }
 
-// upgradeCluster takes a released cluster with something of everything in it to the present build,
-// member by member and under writes. One member is offline meanwhile, and returns with the old build.
-func upgradeCluster(t *testing.T, bin string) {
-	all := servers.New(t, bin, 5)
-	members := all[:3]
+// upgradeCluster takes a released cluster with something of everything in it to the present build. One member lags behind.
+func upgradeCluster(t *testing.T, bin string, signal syscall.Signal) {
+	members := servers.New(t, bin, 3)
 	servers.Form(members)
 	fill(members)
 	before := content(t, members[0])
-	// The servers are started with other programs meanwhile; copies of them keep the released client.
-	w := servers.Write(t, new(*members[0]).Try, new(*members[1]).Try)
+	makeLeader(members[0])
+	members[2].Stop(signal)
+	members[0].Incus("config", "set", "user.last=acknowledged")
 
-	members[2].Stop(syscall.SIGKILL)
-	members[0].Restart(binaries.Dir)
-	members[2].Start()
-	w.GoesOn()
-	servers.Eventually(t, "the member that was offline catches up", func() error { return same(before, members[2]) })
-
-	versions := func() string { return members[0].Incus("cluster", "list", "-c", "nv", "-f", "csv") }
-	for _, leader := range members[:2] { // one of each build
-		makeLeader(leader)
-		servers.Await(t, `^m1,\d\S+\nm2,unnumbered\nm3,unnumbered$`, versions)
-	}
-	servers.Await(t, `versions_differ.* on m1; unnumbered on m2 and m3`, func() string {
-		said, _ := members[0].Try(t.Context(), "cluster", "doctor") // the text counts
-		return said
-	})
-
-	// One server of each build joins the mixed cluster, each by a member of the other build.
-	members[1].Incus("profile", "create", "mixed-old")
-	members[0].Incus("profile", "create", "mixed-new")
-	all[3].Bin = members[0].Bin
-	for i, s := range all[3:] {
-		s.Start()
-		s.Join(members[1-i].Incus("cluster", "add", "-q", s.Name))
-	}
-	w.GoesOn()
-	for _, s := range all {
-		s.Incus("profile", "show", "mixed-old")
-		s.Incus("profile", "show", "mixed-new")
-	}
-	// A member of the released build would find only one of two volumes with the same name.
-	second := []string{"storage", "volume", "create", "local", "photos", "--target", members[0].Name}
-	if _, err := members[0].Try(t.Context(), second...); err == nil || !strings.Contains(err.Error(), "already exists") {
-		t.Errorf("a second volume of the name in a mixed cluster: %v", err)
-	}
-	members[0].Incus("profile", "delete", "mixed-old")
-	members[1].Incus("profile", "delete", "mixed-new")
-
-	for _, s := range []*servers.Server{members[1], members[2], all[4]} {
-		s.Restart(binaries.Dir)
-		w.GoesOn()
-	}
-	w.End()
-	members[0].Incus("cluster", "group", "show", "fast")
-	for _, s := range all {
-		servers.Eventually(t, s.Name+" has everything", func() error { return same(before, s) })
-		servers.Eventually(t, s.Name+" has the last write", func() error { return w.Last(s.Try) })
-	}
-	servers.Eventually(t, "the cluster is whole", func() error {
-		if out, err := members[0].Try(t.Context(), "cluster", "doctor"); err != nil || strings.Contains(out, "command_version") {
-			return fmt.Errorf("%v: %s", err, out)
+	stopAll(members[:2], signal)
+	startAll(members, binaries.Dir)
+	for _, s := range members {
+		awaitNewestFormat(s)
+		if err := same(before, s); err != nil {
+			t.Error(err)
 		}
-		return nil
-	})
-	servers.Await(t, `^(m\d,\d\S+\n?){5}$`, versions)
-	servers.Await(t, `success .* create profiles/mixed-new`, func() string {
-		said, _ := members[2].Try(t.Context(), "cluster", "log", "mixed") // it has waited for the end of the upgrade
-		return said
-	})
-	members[2].Incus(second...)
+		if got := s.Incus("config", "get", "user.last"); got != "acknowledged" {
+			t.Errorf("%s has the last write as %q", s.Name, got)
+		}
+	}
+	members[0].Incus("cluster", "group", "show", "fast")
+	awaitCleanDoctor(members[0])
+
+	// The first release knew only one volume of a name.
+	members[2].Incus("storage", "volume", "create", "local", "photos", "--target", members[0].Name)
 	members[2].Incus("storage", "volume", "delete", "local", "photos", "--target", members[0].Name)
 	if err := same(before, members[1]); err != nil {
 		t.Errorf("one of two volumes was deleted: %v", err)
 	}
+}
+
+// stopAll sends the signal to all daemons before it waits for any.
+func stopAll(members []*servers.Server, signal syscall.Signal) {
+	for _, s := range members {
+		s.Signal(signal)
+	}
+	for _, s := range members {
+		s.Stop(0)
+	}
+}
+
+// startAll starts the programs of bin on all members, and waits until they are ready. None is ready alone.
+func startAll(members []*servers.Server, bin string) {
+	for _, s := range members {
+		spawn(s, bin)
+	}
+	for _, s := range members {
+		if err := s.Daemon.AwaitReady(time.Minute); err != nil {
+			s.T.Fatal(err)
+		}
+	}
+}
+
+// spawn starts the daemon of bin, and waits until it answers.
+func spawn(s *servers.Server, bin string) {
+	s.Bin = bin
+	s.Spawn(exec.Command(filepath.Join(bin, "incusd")))
+	if err := s.Daemon.AwaitAnswer(time.Minute); err != nil {
+		s.T.Fatal(err)
+	}
+}
+
+func awaitCleanDoctor(s *servers.Server) {
+	s.T.Helper()
+	servers.Eventually(s.T, "the doctor reports no error", func() error {
+		_, err := s.Try(s.T.Context(), "cluster", "doctor")
+		return err
+	})
 }
 
 // makeLeader transfers the leadership to s.
@@ -123,14 +128,16 @@ func makeLeader(s *servers.Server) {
 }
 
 // upgradeAlone opens the data of a released server that is no cluster.
-func upgradeAlone(t *testing.T, bin string) {
+func upgradeAlone(t *testing.T, bin string, signal syscall.Signal) {
 	s := servers.New(t, bin, 1)[0]
 	s.Start()
 	s.Incus("storage", "create", "local", "dir")
 	s.Incus("storage", "volume", "create", "local", "photos", "size=1GiB")
 	s.Incus("config", "set", "user.owner=ops")
 	before := content(t, s)
-	s.Restart(binaries.Dir)
+	s.Stop(signal)
+	s.Bin = binaries.Dir
+	s.Start()
 	if err := same(before, s); err != nil {
 		t.Fatal(err)
 	}

@@ -42,7 +42,7 @@ func (a *attempt) askForPlan(ctx context.Context) error {
 	defer cancel()
 	a.plan, err = a.found.Load().Plan(ctx, a.joinRequest(), PlanRequest{Request: a.mergeRequest(""), Inventory: *own})
 	if errors.Is(err, api.NotFound) {
-		return merge.ErrUnsupported()
+		return errOldCluster()
 	} else if err != nil {
 		return fmt.Errorf("plan the import: %w", err)
 	}

@@ -46,14 +46,7 @@ func (a *attempt) enter(ctx context.Context) error {
 			return err
 		}
 		a.progress("Becoming a member")
-		body := state.MemberActivate{ID: a.rec.Replica.ID, Entities: created}
-		if view.Has(state.FeatureJoinRequestor) {
-			body.By = a.by
-		}
-		if view.Has(state.FeatureAwaitedMembers) {
-			body.FormerID = a.formerID
-		}
-		return a.activate(ctx, body)
+		return a.activate(ctx, state.MemberActivate{ID: a.rec.Replica.ID, Entities: created, By: a.by, FormerID: a.formerID})
 	})
 	if err != nil {
 		return err
@@ -248,7 +241,9 @@ func (a *attempt) build(ctx context.Context, view *raftstore.View) (map[string]s
 func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
-	if err := a.database.Ready(ctx); err != nil {
+	if err := a.database.Ready(ctx); errors.Is(err, api.VersionTooOld) {
+		return nil, errOldCluster()
+	} else if err != nil {
 		return nil, fmt.Errorf("be added to the cluster: %w", err)
 	}
 	if err := a.cfg.Failpoint.At(PointReady); err != nil {
@@ -257,6 +252,9 @@ func (a *attempt) synchronize(ctx context.Context) (*raftstore.View, error) {
 	view, err := FirstRead(ctx, a.database)
 	if err != nil {
 		return nil, fmt.Errorf("receive the cluster's state: %w", a.explainNoLeader(ctx, err))
+	}
+	if view.IsOutdated() { // the members that have answered run the last release, but another one does not
+		return nil, errOldCluster()
 	}
 	self, ok := view.Member(a.rec.Replica.ID)
 	if !ok {
@@ -296,6 +294,11 @@ func (a *attempt) activate(ctx context.Context, body state.MemberActivate) error
 		return fmt.Errorf("become a member: %w", err)
 	}
 	return a.cfg.Failpoint.At(PointActivated)
+}
+
+func errOldCluster() error {
+	return api.Errorf(api.VersionTooOld, "This server can join only a cluster whose members all run incusd 0.%d.0 or later", state.MinCommandVersion).
+		WithHint("%s", state.UpgradeAdvice)
 }
 
 func errAborted() error {

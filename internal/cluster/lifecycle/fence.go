@@ -92,6 +92,8 @@ func (l *Lifecycle) rejoinStep() (again bool) {
 	case err != nil:
 		l.log.Debug("cannot fetch the recovered cluster's state; retrying", "err", err)
 		return true
+	case view.IsOutdated(): // this member's services may be running, and the recovered cluster raises its format without it
+		return true
 	}
 	if err := l.adoptRecovered(store, view); err != nil {
 		l.log.Error("cannot adopt the recovered cluster's state; retrying", "err", err)

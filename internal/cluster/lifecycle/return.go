@@ -96,7 +96,7 @@ func continues(report *api.JoinReport, presented *x509.Certificate, own state.Cl
 	if report.ClusterID == own.ID || slices.ContainsFunc(report.FormerMembers, isKnown) {
 		return true
 	}
-	// An older member lists no former members, and the member that was restored is not among them. A restore keeps the
+	// The member that was restored is not among the former members. A restore keeps the
 	// certificate, but a supplied one may serve several clusters.
 	cert, err := trust.ParseCertificate(own.Certificate)
 	return err == nil && !own.Supplied && cert.Equal(presented)

@@ -82,10 +82,6 @@ type planner struct {
 // NewPlan returns the plan by which the server with the inventory own joins a cluster.
 func NewPlan(own *Inventory, cluster *state.View, req Request) *Plan {
 	p := newPlanner(own, cluster, req)
-	if !cluster.Has(state.FeatureJoinWithData) {
-		p.plan.Conflicts = append(p.plan.Conflicts, *ErrUnsupported())
-		return p.plan
-	}
 	var err error
 	if p.rehearsal, err = cluster.RehearseJoin(req.MemberID, req.Name, req.Address); err != nil {
 		p.plan.Conflicts = append(p.plan.Conflicts, *api.AsError(err))
@@ -103,12 +99,6 @@ func NewPlan(own *Inventory, cluster *state.View, req Request) *Plan {
 			textfmt.Count(p.unchecked, "object"))
 	}
 	return p.plan
-}
-
-// ErrUnsupported returns the refusal of a cluster that has members of an older release.
-func ErrUnsupported() *api.Error {
-	return api.Errorf(api.UpgradeUnfinished, "A join with data needs release 0.5.0 or later on all members").
-		WithHint("upgrade the cluster first; incus cluster doctor on a member shows the versions")
 }
 
 func newPlanner(own *Inventory, cluster *state.View, req Request) *planner {

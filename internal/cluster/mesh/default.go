@@ -23,9 +23,6 @@ func (s *Service) Require(ctx context.Context, view *state.View) (undo func(), e
 	if !view.LacksMesh() {
 		return func() {}, nil
 	}
-	if !view.Has(state.FeatureMesh) {
-		return nil, errTooOld()
-	}
 	if err := s.enable(ctx, view); err != nil {
 		return nil, withClearTextHint(err)
 	}

@@ -71,8 +71,6 @@ func (s *Service) Prepare(ctx context.Context, changes map[string]string) error 
 	switch enables, _ := api.ParseBool(changes[state.MeshEnabled]); {
 	case enables == view.HasMesh():
 		return nil
-	case !view.Has(state.FeatureMesh):
-		return errTooOld()
 	case enables:
 		for _, e := range view.ClearOverlays() {
 			if e.HasPinnedTunnels() && view.Has(state.FeatureDefaultMesh) { // it would stay in clear text
@@ -89,10 +87,6 @@ func (s *Service) Prepare(ctx context.Context, changes map[string]string) error 
 		obstacles = append(obstacles, withSilence(result.Member, result.Value, result.Err)...)
 	}
 	return refusal("disabled", obstacles)
-}
-
-func errTooOld() error {
-	return api.Errorf(api.UpgradeUnfinished, "The mesh needs release 0.5.0 or later on all members").WithHint("finish the upgrade")
 }
 
 func (s *Service) prepareMesh(ctx context.Context, view *state.View, needsKernel bool) error {

@@ -94,12 +94,8 @@ func (s *Service) plan(ctx context.Context, post api.RolloutPost) (*planner, err
 
 // checkCluster returns why no rollout can start.
 func checkCluster(view *state.View, order state.RolloutOrder) error {
-	switch {
-	case !view.Cluster().Enabled:
+	if !view.Cluster().Enabled {
 		return api.NotClustered
-	case !view.Has(state.FeatureRollouts):
-		return api.Errorf(api.UpgradeUnfinished, "A rollout needs release 0.5.0 or later on all members").
-			WithHint("upgrade the older members by hand; see docs/how-to/upgrade.md")
 	}
 	return view.CheckRolloutStart(order.Packages)
 }

@@ -193,9 +193,6 @@ func seal(now, changes map[string]string) error {
 func checkWebhooks(ctx context.Context, view *raftstore.View, changes map[string]string) error {
 	after := collect.Merge(view.ConfigFrom(config.LoggingPrefix), changes)
 	warnings, err := config.CheckWebhooks(after, changes)
-	if len(config.Webhooks(after)) > 0 && !view.Has(state.FeatureNotifications) {
-		warnings = append(warnings, "Webhooks have no effect until all members are upgraded")
-	}
 	support.Warn(ctx, warnings)
 	return err
 }

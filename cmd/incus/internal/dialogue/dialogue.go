@@ -95,6 +95,9 @@ func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 // member that could have been restored elsewhere.
 func (d *Dialogue) mayReturn(ctx context.Context) bool {
 	diagnosis, err := d.client.Diagnosis(ctx)
+	if errors.Is(err, api.UpgradeUnfinished) { // its store is outdated, and no cluster has raised it
+		return true
+	}
 	return err == nil && (diagnosis.Stale || slices.ContainsFunc(diagnosis.Members, func(m api.DiagnosedMember) bool { return m.Report == nil }))
 }
 
