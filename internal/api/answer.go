@@ -112,16 +112,11 @@ var errTooManyLarge = errors.New("too many concurrent large responses")
 // After any other error nothing was sent.
 func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body api.Response, metadata any) error {
 	w.Header().Set("Content-Type", "application/json")
-	concurrencyLimiter, source, entered := s.limits.answers, listen.Source(r.RemoteAddr), false
-	defer func() {
-		if entered {
-			concurrencyLimiter.leave(source)
-		}
-	}()
+	large := s.limits.answers.Share(listen.Source(r.RemoteAddr))
+	defer large.Release()
 	for {
 		a := &answer{to: s.withWriteDeadlines(w), status: status, enter: func() error {
-			entered = entered || concurrencyLimiter.enter(source)
-			if !entered {
+			if large.IsEmpty() && !large.TryAdd(1) {
 				return errTooManyLarge
 			}
 			return nil
@@ -139,9 +134,9 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, status int, body a
 		// No bytes are on their way, so the client's time must not run.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 		ctx, cancel := context.WithTimeout(r.Context(), s.readTime)
-		entered = concurrencyLimiter.wait(ctx, source)
+		err = large.Wait(ctx)
 		cancel()
-		if !entered {
+		if err != nil {
 			s.limitAnswer(w)
 			return api.Errorf(api.TooMany, "Too many concurrent large responses").
 				WithHint("retry when the pending responses have been read, or request less: omit recursion=, or add filter=")

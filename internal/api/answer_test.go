@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/raftstore"
 )
 
@@ -140,7 +140,7 @@ func TestSmallAnswerThatFailsIsAnError(t *testing.T) {
 // If a client does not read its answer, others wait. They hold nothing in memory meanwhile, and begin again.
 func TestLargeAnswersTakeTurns(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.answers = newConcurrencyLimiter(1, 1)
+	b.server.limits.answers = &allowance.Limiter{Total: 1}
 	crowded := make(chan bool, 1)
 	list := repeated(20, strings.Repeat("x", 1<<20), nil) // more than the buffers of the sockets hold
 	server := b.answering(false, elements(func(yield func(any) error) error {
@@ -182,7 +182,9 @@ func TestLargeAnswersTakeTurns(t *testing.T) {
 
 func TestLargeAnswerWhoseTurnDoesNotComeIsRefused(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.answers = newConcurrencyLimiter(0, 0)
+	b.server.limits.answers = &allowance.Limiter{Total: 1}
+	release, _ := b.server.limits.answers.Wait(t.Context(), "another source")
+	defer release()
 	server := b.answering(false, repeated(2, strings.Repeat("x", smallAnswer), nil))
 	b.server.readTime = 50 * time.Millisecond
 	resp, err := server.Client().Get(server.URL + "/1.0/list")
@@ -190,32 +192,6 @@ func TestLargeAnswerWhoseTurnDoesNotComeIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantRefusal(t, recorded(t, resp), http.StatusTooManyRequests, api.TooMany, "Too many concurrent large responses")
-}
-
-func TestTurnsAreSharedAmongSourcesAndReturned(t *testing.T) {
-	concurrencyLimiter := newConcurrencyLimiter(2, 3)
-	for i, from := range []string{"a", "a", "a", "b", "c"} {
-		if got, want := concurrencyLimiter.enter(from), i != 2 && i != 4; got != want {
-			t.Fatalf("place %d, for %s: %t. Two of one source may take part, and three in all", i+1, from, got)
-		}
-	}
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
-	if concurrencyLimiter.wait(ended, "c") {
-		t.Error("there is no room")
-	}
-	entered := make(chan bool)
-	go func() { entered <- concurrencyLimiter.wait(t.Context(), "a") }()
-	concurrencyLimiter.leave("b") // that does not make room for a
-	concurrencyLimiter.leave("a")
-	if !<-entered {
-		t.Error("there is room")
-	}
-	concurrencyLimiter.leave("a")
-	concurrencyLimiter.leave("a")
-	if concurrencyLimiter.all != 0 || len(concurrencyLimiter.source) != 0 {
-		t.Errorf("%d take part, by source %v", concurrencyLimiter.all, concurrencyLimiter.source)
-	}
 }
 
 // A list of names does not need the objects.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/server/listen"
 )
 
@@ -56,16 +57,17 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request, who *caller) e
 	if r.ContentLength > limit {
 		return tooLargeBody(limit)
 	}
-	held := &heldBody{}
+	source := listen.Source(who.address)
+	held := &heldBody{large: s.limits.largeBodies.Share(listen.Source(r.RemoteAddr))}
 	var body io.Reader = &steadyBody{from: r.Body, left: bodyStep, more: s.moreBody(w, r, held)}
 	if who.kind&trusted == 0 {
-		counted := s.limits.bodies.reader(r.Body, listen.Source(who.address))
-		defer counted.release() // the part that is kept after this is small
-		body = counted
+		counted := s.limits.bodies.Share(source)
+		defer counted.Release() // the part that is kept after this is small
+		body = countedBody{r.Body, &counted}
 	} else {
 		// Small bodies do not count, so that large ones cannot keep them out.
-		held.counted = s.limits.trustedBodies.reader(body, listen.Source(who.address))
-		body = io.MultiReader(io.LimitReader(body, maxUntrustedBody), held.counted)
+		held.counted = s.limits.trustedBodies.Share(source)
+		body = io.MultiReader(io.LimitReader(body, maxUntrustedBody), countedBody{body, &held.counted})
 	}
 	data, err := io.ReadAll(http.MaxBytesReader(w, io.NopCloser(body), limit))
 	held.Reader, held.all = bytes.NewReader(data), data
@@ -129,17 +131,13 @@ func tooLargeBody(limit int64) error {
 // moreBody returns a function that lets a large body continue. The function waits until it is the body's turn, and
 // gives the next step its time.
 func (s *Server) moreBody(w http.ResponseWriter, r *http.Request, held *heldBody) func() error {
-	entered := false
 	return func() error {
-		if !entered {
+		if held.large.IsEmpty() {
 			ctx, cancel := context.WithTimeout(r.Context(), s.bodyTime)
 			defer cancel()
-			source := listen.Source(r.RemoteAddr)
-			entered = s.limits.largeBodies.wait(ctx, source)
-			if !entered {
+			if held.large.Wait(ctx) != nil {
 				return errTooManyBodies
 			}
-			held.leave = func() { s.limits.largeBodies.leave(source) }
 		}
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.bodyTime))
 		return nil
@@ -169,19 +167,14 @@ func (b *steadyBody) Read(p []byte) (int, error) {
 type heldBody struct {
 	*bytes.Reader
 	all []byte
-	// leave frees the place of a large body, and counted has the bytes of a trusted caller. Both may be nil.
-	leave   func()
-	counted *countedBody
+	// large has the place of a large body, and counted the bytes of a trusted caller. Both may be empty.
+	large, counted allowance.Share
 }
 
 // release must be called when the request has been answered.
 func (b *heldBody) release() {
-	if b.leave != nil {
-		b.leave()
-	}
-	if b.counted != nil {
-		b.counted.release()
-	}
+	b.large.Release()
+	b.counted.Release()
 }
 
 func (*heldBody) Close() error { return nil }
@@ -201,50 +194,17 @@ const (
 
 var errTooManyBodies = errors.New("concurrent request bodies exceed the memory limit")
 
-// bodies counts the bytes of request bodies that are arriving. Connections and streams are cheap to open. Without
-// this limit untrusted clients could make the server hold as many bodies as they open streams.
-type bodies struct {
-	perSource, maxTotal int
-
-	mu     sync.Mutex
-	all    int
-	source map[string]int
-}
-
-func newBodies(perSource, maxTotal int) *bodies {
-	return &bodies{perSource: perSource, maxTotal: maxTotal, source: make(map[string]int)}
-}
-
-func (b *bodies) reader(r io.Reader, source string) *countedBody {
-	return &countedBody{r: r, of: b, source: source}
-}
-
-func (b *bodies) add(source string, n int) (ok bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.all += n
-	b.source[source] += n
-	if b.source[source] == 0 {
-		delete(b.source, source)
-	}
-	return b.source[source] <= b.perSource && b.all <= b.maxTotal
-}
-
-// A countedBody is a body whose bytes count until release is called.
+// A countedBody adds the bytes of an arriving body to a share. Connections and streams are cheap to open. Without this limit,
+// untrusted clients could make the server hold as many bodies as they open streams.
 type countedBody struct {
-	r      io.Reader
-	of     *bodies
-	source string
-	n      int
+	from  io.Reader
+	share *allowance.Share
 }
 
-func (c *countedBody) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
-	c.n += n
-	if n > 0 && !c.of.add(c.source, n) {
+func (c countedBody) Read(p []byte) (int, error) {
+	n, err := c.from.Read(p)
+	if n > 0 && !c.share.TryAdd(int64(n)) {
 		return 0, errTooManyBodies
 	}
 	return n, err
 }
-
-func (c *countedBody) release() { c.of.add(c.source, -c.n) }

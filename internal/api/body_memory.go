@@ -64,19 +64,7 @@ func (s *Server) admitBody(c *call, data []byte) (release func(), err error) {
 		client = fmt.Sprint(c.caller.projects) // a team counts as one client
 	}
 	ctx := allowance.WithQueue(c.Context(), allowance.Queue{Length: MaxWaitingRequests, Timeout: s.bodyTime})
-	releaseOwn, err := s.limits.clientMemory.Take(ctx, client, memory, nil)
-	if err != nil {
-		return nil, err
-	}
-	releaseAll, err := s.limits.bodyMemory.Take(ctx, "", memory, nil)
-	if err != nil {
-		releaseOwn()
-		return nil, err
-	}
-	return func() {
-		releaseAll()
-		releaseOwn()
-	}, nil
+	return s.limits.bodyMemory.Take(ctx, client, memory, nil)
 }
 
 func tooCostlyBody(err error) error {

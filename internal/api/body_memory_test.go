@@ -30,8 +30,8 @@ func TestEveryRouteRefusesACostlyBody(t *testing.T) {
 			t.Errorf("%s: %d %.200s", route.String(), w.Code, w.Body)
 		}
 	}
-	if n := b.server.limits.trustedBodies.all; n != 0 {
-		t.Errorf("%d bytes are still counted", n)
+	if b.server.limits.trustedBodies.InUse() {
+		t.Error("bytes are still counted")
 	}
 }
 
@@ -46,7 +46,7 @@ func TestUntrustedClientGetsLittleMemory(t *testing.T) {
 func TestOnlyLargeBodiesWaitForMemory(t *testing.T) {
 	b := newCluster(t, "node1")
 	b.server.bodyTime = 10 * time.Millisecond
-	release, err := b.server.limits.bodyMemory.Take(t.Context(), "", AllBodyMemory, nil)
+	release, err := b.server.limits.bodyMemory.Take(t.Context(), "another client", AllBodyMemory, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

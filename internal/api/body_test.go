@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 )
 
 // serve answers over the network. With http2 it uses HTTP/2 over TLS. Without a certificate, callers of the TLS
@@ -180,8 +181,8 @@ func TestTooLargeBodyIsRefusedBeforeItIsRead(t *testing.T) {
 			t.Errorf("Content-Length %d: %d bytes were read", length, body.read)
 		}
 	}
-	if n := b.server.limits.largeBodies.all; n != 0 {
-		t.Errorf("%d large bodies are still counted", n)
+	if b.server.limits.largeBodies.InUse() {
+		t.Error("large bodies are still counted")
 	}
 }
 
@@ -190,7 +191,7 @@ func TestTooLargeBodyIsRefusedBeforeItIsRead(t *testing.T) {
 //test:norace
 func TestLargeBodyIsTaken(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.largeBodies = newConcurrencyLimiter(1, 1)
+	b.server.limits.largeBodies = &allowance.Limiter{Total: 1}
 	config := api.ConfigMap{}
 	for i := range 60 {
 		config[fmt.Sprintf("user.k%d", i)] = strings.Repeat("x", 60000)
@@ -205,24 +206,24 @@ func TestLargeBodyIsTaken(t *testing.T) {
 	if w := b.do(request{method: "PUT", path: "/1.0/profiles/large", body: string(body)}); w.Code != http.StatusOK {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	if n := b.server.limits.largeBodies; n.all != 0 {
-		t.Errorf("%d large bodies are still counted", n.all)
+	if b.server.limits.largeBodies.InUse() {
+		t.Error("large bodies are still counted")
 	}
 }
 
 func TestUntrustedClientsBodiesAreCounted(t *testing.T) {
 	b := newCluster(t, "node1")
-	b.server.limits.bodies.perSource = 100
+	b.server.limits.bodies = &allowance.Limiter{PerOwner: 100}
 	body := `{"trust_token":"` + strings.Repeat("x", 100) + `"}`
 	request := request{method: "POST", path: "/1.0/certificates", body: body, untrusted: true}
 	wantRefusal(t, b.do(request), http.StatusTooManyRequests, api.TooMany, "Too many concurrent request bodies")
-	b.server.limits.bodies.perSource = 1000
+	b.server.limits.bodies = &allowance.Limiter{PerOwner: 1000}
 	for range 20 { // the counted bytes are given back each time
 		if w := b.do(request); w.Code != http.StatusForbidden { // the request has no token
 			t.Fatalf("%d %s", w.Code, w.Body)
 		}
 	}
-	if n := b.server.limits.bodies; n.all != 0 || len(n.source) != 0 {
-		t.Errorf("%d bytes are counted, by source %v", n.all, n.source)
+	if b.server.limits.bodies.InUse() {
+		t.Error("bytes are still counted")
 	}
 }

@@ -46,24 +46,25 @@ type limits struct {
 	lookupsOfKey, lookupsOfSource  *shares
 	attemptsOfSource, usesOfTokens *shares
 	forgeries, joinSteps           *shares
-	bodies, trustedBodies          *bodies
-	bodyMemory, clientMemory       *allowance.Pool
-	copies, listings               *allowance.Pool
-	largeBodies, answers           *concurrencyLimiter
+	bodies, trustedBodies          *allowance.Limiter
+	bodyMemory, copies, listings   *allowance.Limiter
+	largeBodies, answers           *allowance.Limiter
 }
 
 func newLimits() *limits {
 	return &limits{
 		lookups: allLookups.limiter(), lookupsOfKey: newShares(keyLookups), lookupsOfSource: newShares(sourceLookups),
 		attempts: allAttempts.limiter(), attemptsOfSource: newShares(sourceAttempts), usesOfTokens: newShares(tokenAttempts),
-		forgeries: newShares(sourceForgeries),
-		joinSteps: newShares(joinSteps), bodies: newBodies(sourceBodies, allBodies),
-		trustedBodies: newBodies(sourceTrustedBodies, allTrustedBodies),
-		bodyMemory:    allowance.NewPool(AllBodyMemory, "large requests"),
-		clientMemory:  allowance.NewPool(MaxBodyMemory/2, "large requests of this client"),
-		copies:        allowance.NewPool(MaxCopies, "copies of the project"),
-		listings:      allowance.NewPool(MaxListings, "directory listings of the project"),
-		largeBodies:   newConcurrencyLimiter(sourceLargeBodies, allLargeBodies), answers: newConcurrencyLimiter(sourceAnswers, allAnswers),
+		forgeries: newShares(sourceForgeries), joinSteps: newShares(joinSteps),
+		bodies:        &allowance.Limiter{PerOwner: sourceBodies, Total: allBodies},
+		trustedBodies: &allowance.Limiter{PerOwner: sourceTrustedBodies, Total: allTrustedBodies},
+		bodyMemory: &allowance.Limiter{
+			PerOwner: MaxBodyMemory / 2, Work: "large requests of this client", Total: AllBodyMemory, AllWork: "large requests",
+		},
+		copies:      &allowance.Limiter{PerOwner: MaxCopies, Work: "copies of the project"},
+		listings:    &allowance.Limiter{PerOwner: MaxListings, Work: "directory listings of the project"},
+		largeBodies: &allowance.Limiter{PerOwner: sourceLargeBodies, Total: allLargeBodies},
+		answers:     &allowance.Limiter{PerOwner: sourceAnswers, Total: allAnswers},
 	}
 }
 

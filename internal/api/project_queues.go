@@ -10,12 +10,12 @@ import (
 // MaxCopies limits the copies and refreshes within the cluster that a member creates for a restricted project at a time.
 const MaxCopies = 4
 
-// awaitPlace blocks until a project has a free place in a pool. Only a restricted project has to wait.
-func (s *Server) awaitPlace(ctx context.Context, pool *allowance.Pool, project string, progress func(string)) (release func(), err error) {
+// awaitPlace blocks until a project has a free place in a limiter. Only a restricted project has to wait.
+func (s *Server) awaitPlace(ctx context.Context, l *allowance.Limiter, project string, progress func(string)) (func(), error) {
 	if !s.cfg.Store.Local().IsRestricted(project) {
 		return func() {}, nil
 	}
-	return pool.Take(ctx, project, 1, progress)
+	return l.Take(ctx, project, 1, progress)
 }
 
 // queuedCopy returns a task that waits for the other copies of a project, before it locks or freezes its source.

@@ -60,12 +60,11 @@ func network(source string) string {
 
 // compare computes only one hash at a time, because each takes much memory, and untrusted clients can cause it.
 func (s *Service) compare(ctx context.Context, hash, password string) error {
-	select {
-	case s.hashing <- struct{}{}:
-		defer func() { <-s.hashing }()
-	case <-ctx.Done():
+	release, err := s.hashing.Wait(ctx, "")
+	if err != nil {
 		return api.Errorf(api.TooMany, "Too many concurrent cluster password attempts")
 	}
+	defer release()
 	right, err := trust.CheckPassword(hash, password)
 	switch {
 	case err != nil:

@@ -15,6 +15,7 @@ import (
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/config"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
@@ -26,7 +27,7 @@ import (
 type Service struct {
 	env controller.Env
 	// hashing limits the hashes of passwords that are computed at the same time to one.
-	hashing chan struct{}
+	hashing *allowance.Limiter
 	// endpoint is the argument of ForEndpoint.
 	endpoint string
 }
@@ -38,7 +39,7 @@ func (s *Service) ForEndpoint(endpoint string) *Service {
 
 // New returns the service for the tokens in env.Store.
 func New(env controller.Env) *Service {
-	return &Service{env: env, hashing: make(chan struct{}, 1)}
+	return &Service{env: env, hashing: &allowance.Limiter{Total: 1}}
 }
 
 // secretSize is the length of a secret in bytes; its text is twice as long.

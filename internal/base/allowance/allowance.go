@@ -1,158 +1,125 @@
-// Package allowance makes the concurrent work of one owner, such as a project, share a fixed amount of memory or of places.
+// Package allowance limits concurrent work, and shares the capacity among the owners of that work, such as projects.
 //
-// Each owner has the whole capacity of a Pool, so no owner waits for another. That matters because the owner's client or image
-// server decides how long the work takes. An owner's requests are served in order.
+// A request first waits for the allowance of its owner, and then for the total of all owners. Both queues are first in, first out.
+// An owner thus has at most its allowance in the common queue: however many requests it submits, they cannot starve another owner.
+// If a client or an image server decides how long the work takes, set no total, so that no owner waits for another.
 //
-// Work must not wait for a Pool while it holds a part of the same Pool.
+// Work must not wait for a Limiter while it holds a part of the same Limiter. Waiters block on channels, so they do not stop the
+// virtual clock of a test.
 package allowance
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/semaphore"
 
-	"incusd/api"
+	"incusd/internal/base/collect"
 )
 
-// The default Queue.
-const (
-	MaxWaiters = 1000
-	MaxWait    = time.Hour
-)
+// A Limiter limits one kind of work, in units such as jobs or bytes. Work that needs more than a limit counts as that whole limit,
+// so it runs alone. The zero value has no limits.
+//
+// A Limiter is safe for concurrent use, and its fields must not change after the first use. The release functions that its methods
+// return may be called repeatedly, and concurrently.
+type Limiter struct {
+	// PerOwner is the allowance of each owner. 0 means Total.
+	PerOwner int64
+	// Total limits all owners together. 0 means no limit.
+	Total int64
+	// Work is a plural for the messages of Take about an owner's allowance, such as "exports of the project". AllWork is the same
+	// for the total.
+	Work, AllWork string
 
-// A Pool has the allowances of all owners for one kind of work. It is safe for concurrent use.
-type Pool struct {
-	capacity int64
-	work     string
-
-	mu       sync.Mutex
-	accounts map[string]*account // of the owners that hold or await a part
+	mu     sync.Mutex
+	total  *gate
+	owners map[string]*gate // of the owners that hold or await a part
 }
 
-type account struct {
+// A gate enforces one limit: the allowance of an owner, or the total.
+type gate struct {
 	*semaphore.Weighted
-	// users counts the holders and the waiters. The Pool's mutex guards it.
-	users   int
+	capacity int64
+	work     string
+	// users counts the holders and the waiters of an owner's gate. The Limiter's mutex guards it.
+	users int
+	// waiters counts those that a Queue limits.
 	waiters atomic.Int64
 }
 
-// NewPool returns a Pool in which each owner has capacity units. work is a plural for messages, such as "exports of the project".
-func NewPool(capacity int64, work string) *Pool {
-	return &Pool{capacity: capacity, work: work, accounts: map[string]*account{}}
+func newGate(capacity int64, work string) *gate {
+	capacity = cmp.Or(capacity, math.MaxInt64)
+	return &gate{Weighted: semaphore.NewWeighted(capacity), capacity: capacity, work: work}
 }
 
-// Take blocks until the owner has n free units. Work that needs more than the capacity runs alone. If Take has to wait, it first
-// calls progress, unless that is nil. It fails with api.TooMany beyond the limits of the context's Queue. release may be called
-// repeatedly.
-func (p *Pool) Take(ctx context.Context, owner string, n int64, progress func(string)) (release func(), err error) {
-	n = min(n, p.capacity)
-	a := p.open(owner)
-	if !a.TryAcquire(n) {
+// Take blocks until an owner gets n units. If Take has to wait, it first calls progress, unless that is nil. It fails with
+// api.TooMany beyond the limits of the context's Queue, which apply separately to the waits for the allowance and for the total.
+func (l *Limiter) Take(ctx context.Context, owner string, n int64, progress func(string)) (release func(), err error) {
+	return l.hold(owner, n, func(g *gate, part int64) error {
+		if g.TryAcquire(part) {
+			return nil
+		}
 		if progress != nil {
-			progress("Waiting for other " + p.work)
+			progress("Waiting for other " + g.work)
 		}
-		if err := p.await(ctx, a, n); err != nil {
-			p.close(owner)
-			return nil, err
-		}
-	}
-	return p.releaser(owner, a, n), nil
-}
-
-// Wait is Take for one unit, without the limits of a Queue: it fails only if ctx ends. It suits work that may take hours.
-func (p *Pool) Wait(ctx context.Context, owner string) (release func(), err error) {
-	a := p.open(owner)
-	if err := a.Acquire(ctx, 1); err != nil {
-		p.close(owner)
-		return nil, err
-	}
-	return p.releaser(owner, a, 1), nil
-}
-
-func (p *Pool) releaser(owner string, a *account, n int64) func() {
-	return sync.OnceFunc(func() {
-		a.Release(n)
-		p.close(owner)
+		return queueOf(ctx).await(ctx, g, part)
 	})
 }
 
-func (p *Pool) await(ctx context.Context, a *account, n int64) error {
-	queue, ok := ctx.Value(queueKey{}).(Queue)
-	if !ok {
-		queue = Queue{Length: MaxWaiters, Timeout: MaxWait}
+// Wait is Take for one unit, without the limits of a Queue: it fails only if ctx ends. It suits work that may take hours.
+func (l *Limiter) Wait(ctx context.Context, owner string) (release func(), err error) {
+	return l.hold(owner, 1, func(g *gate, part int64) error { return g.Acquire(ctx, part) })
+}
+
+func (l *Limiter) hold(owner string, n int64, enter func(g *gate, part int64) error) (release func(), err error) {
+	share := l.Share(owner)
+	if err := share.add(n, enter); err != nil {
+		share.Release()
+		return nil, err
 	}
-	const hint = "try again when they have finished, and start fewer at a time"
-	position := a.waiters.Add(1)
-	defer a.waiters.Add(-1)
-	if position > queue.Length {
-		return api.Errorf(api.TooMany, "Too many concurrent %s: %d are waiting", p.work, position-1).WithHint(hint)
-	}
-	if queue.Waiting != nil {
-		defer queue.Waiting()()
-	}
-	limited, cancel := context.WithTimeout(ctx, queue.Timeout)
-	defer cancel()
-	err := a.Acquire(limited, n)
-	if err != nil && ctx.Err() == nil {
-		return api.Errorf(api.TooMany, "Too many concurrent %s: this one has waited for %s", p.work, queue.Timeout).WithHint(hint)
-	}
-	return err
+	return sync.OnceFunc(share.Release), nil
 }
 
-func (p *Pool) open(owner string) *account {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.accounts[owner] == nil {
-		p.accounts[owner] = &account{Weighted: semaphore.NewWeighted(p.capacity)}
-	}
-	p.accounts[owner].users++
-	return p.accounts[owner]
+// InUse reports whether any owner holds or awaits a part.
+func (l *Limiter) InUse() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.owners) > 0
 }
 
-func (p *Pool) close(owner string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.accounts[owner].users--
-	if p.accounts[owner].users == 0 {
-		delete(p.accounts, owner)
+func (l *Limiter) open(owner string) (own, total *gate) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.total == nil {
+		l.total = newGate(l.Total, l.AllWork)
+	}
+	if l.owners[owner] == nil {
+		collect.Put(&l.owners, owner, newGate(cmp.Or(l.PerOwner, l.Total), l.Work))
+	}
+	l.owners[owner].users++
+	return l.owners[owner], l.total
+}
+
+func (l *Limiter) close(owner string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.owners[owner].users--
+	if l.owners[owner].users == 0 {
+		delete(l.owners, owner)
 	}
 }
 
-// A Queue limits waiting: a request is refused if Length others of its owner are waiting, and after Timeout.
-type Queue struct {
-	Length  int64
-	Timeout time.Duration
-	// Waiting, unless it is nil, is called before a wait, and its result afterwards. It can suspend the deadline of a connection.
-	Waiting func() (done func())
+// A Payer is one owner of a Limiter, for code that does not know for whom it works, such as a decompressor. It blocks and fails like
+// Limiter.Take.
+type Payer func(ctx context.Context, n int64) (release func(), err error)
+
+// Payer returns the Payer that takes from the allowance of an owner.
+func (l *Limiter) Payer(owner string) Payer {
+	return func(ctx context.Context, n int64) (func(), error) { return l.Take(ctx, owner, n, nil) }
 }
 
-type queueKey struct{}
-
-// WithQueue returns a context whose work waits within the limits of q.
-func WithQueue(ctx context.Context, q Queue) context.Context {
-	return context.WithValue(ctx, queueKey{}, q)
-}
-
-type payerKey struct{}
-
-type payer struct {
-	pool  *Pool
-	owner string
-}
-
-// WithMemory returns a context in which TakeMemory uses an owner's allowance in a Pool of bytes.
-func WithMemory(ctx context.Context, p *Pool, owner string) context.Context {
-	return context.WithValue(ctx, payerKey{}, payer{p, owner})
-}
-
-// TakeMemory is Take for code that does not know for whom it works, such as a decompressor. Without WithMemory, it has no limit.
-func TakeMemory(ctx context.Context, bytes int64) (release func(), err error) {
-	by, ok := ctx.Value(payerKey{}).(payer)
-	if !ok {
-		return func() {}, nil
-	}
-	return by.pool.Take(ctx, by.owner, bytes, nil)
-}
+// Unlimited is the Payer for work whose concurrency is limited by other means.
+func Unlimited(context.Context, int64) (release func(), err error) { return func() {}, nil }

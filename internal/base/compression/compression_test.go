@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 )
 
 func sampleTar(t *testing.T) []byte {
@@ -32,7 +33,7 @@ func decompress(t *testing.T, data []byte) ([]byte, error) {
 	if !ok {
 		return nil, errors.New("unknown format")
 	}
-	r, err := f.Open(t.Context(), bufio.NewReader(bytes.NewReader(data)))
+	r, err := f.Open(t.Context(), allowance.Unlimited, bufio.NewReader(bytes.NewReader(data)))
 	if err != nil {
 		return nil, err
 	}

@@ -29,13 +29,13 @@ func TestDecompressorTakesItsWindowFromTheAllowance(t *testing.T) {
 		if !ok || f.memory(data) != want {
 			t.Fatalf("%s needs %d bytes: %v", command, f.memory(data), err)
 		}
-		ctx := allowance.WithMemory(allowance.WithQueue(t.Context(), allowance.Queue{}), allowance.NewPool(want, "jobs"), "red")
+		ctx, payer := allowance.WithQueue(t.Context(), allowance.Queue{}), (&allowance.Limiter{PerOwner: want}).Payer("red")
 		for range 2 {
-			r, err := f.Open(ctx, bufio.NewReader(bytes.NewReader(data)))
+			r, err := f.Open(ctx, payer, bufio.NewReader(bytes.NewReader(data)))
 			if err != nil {
 				t.Fatalf("%s: %v", command, err)
 			}
-			if _, err := allowance.TakeMemory(ctx, 1); !errors.Is(err, api.TooMany) {
+			if _, err := payer(ctx, 1); !errors.Is(err, api.TooMany) {
 				t.Errorf("%s has left memory: %v", command, err)
 			}
 			_, err = io.Copy(io.Discard, r)

@@ -68,11 +68,11 @@ func IsSquashfs(head []byte) bool { return bytes.HasPrefix(head, []byte("hsqs"))
 // Open returns the tar in r. A checksum is verified only when that is read to its end. Its Close must be called; it does
 // not close r, and waits for a pending read of r.
 //
-// Open blocks until the context's allowance has the memory for the decompressor.
-func (f Format) Open(ctx context.Context, r *bufio.Reader) (io.ReadCloser, error) {
+// Open blocks until payer has the memory for the decompressor.
+func (f Format) Open(ctx context.Context, payer allowance.Payer, r *bufio.Reader) (io.ReadCloser, error) {
 	head, _ := r.Peek(HeadLength) // the next read reports a failure
 	memory := f.memory(head)
-	release, err := allowance.TakeMemory(ctx, memory)
+	release, err := payer(ctx, memory)
 	if err != nil {
 		return nil, err
 	}

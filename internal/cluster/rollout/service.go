@@ -81,12 +81,13 @@ type Service struct {
 	uploads  lock.Map[api.RolloutPackage]
 	uploaded controller.Signal
 	// inspections has one place, because the decompressor of a package may take compression.MaxMemory.
-	inspections *allowance.Pool
+	inspections *allowance.Limiter
 }
 
 // New returns a Service. No rollout proceeds on this member until Run is called.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, uploaded: controller.NewSignal(), inspections: allowance.NewPool(1, "uploads of packages")}
+	inspections := &allowance.Limiter{PerOwner: 1, Work: "uploads of packages"}
+	return &Service{cfg: cfg, uploaded: controller.NewSignal(), inspections: inspections}
 }
 
 // Run performs this member's steps, and deletes its unused packages, until ctx ends.

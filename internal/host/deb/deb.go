@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/compression"
 	"incusd/internal/base/wait"
 )
@@ -29,7 +30,8 @@ const (
 var ErrNotPackage = errors.New("it is not a Debian package")
 
 // Read reads a whole package, which verifies the checksums of its compression. It returns the first line of each field of the
-// control file, by the field's name in lower case.
+// control file, by the field's name in lower case. It takes up to compression.MaxMemory, so the caller must limit
+// concurrent calls.
 func Read(ctx context.Context, file io.Reader) (fields map[string]string, err error) {
 	r := bufio.NewReader(file)
 	if head, _ := r.Peek(len(magic) + headerLength); !strings.HasPrefix(string(head), magic+"debian-binary") {
@@ -93,7 +95,7 @@ func readArchive(ctx context.Context, member io.Reader, wanted string, read func
 	if !known {
 		return errors.New("unknown compression")
 	}
-	stream, err := format.Open(ctx, buffered)
+	stream, err := format.Open(ctx, allowance.Unlimited, buffered)
 	if err != nil {
 		return err
 	}

@@ -138,11 +138,11 @@ func (s *Service) take(
 	if err := s.runBefore(ctx, p, progress); err != nil {
 		return snapshot, taken, err
 	}
-	r, release, err := s.awaitSlot(ctx, body.BackupRepositoryRef, p.Project, progress)
+	r, slot, err := s.awaitSlot(ctx, body.BackupRepositoryRef, p.Project, progress)
 	if err != nil {
 		return snapshot, taken, err
 	}
-	defer release()
+	defer slot.release()
 	progress("capturing")
 	taken = s.cfg.Now()
 	capture := s.captureVolume
@@ -159,7 +159,7 @@ func (s *Service) take(
 	if err := s.cfg.Failpoint.At(PointCaptured); err != nil {
 		return snapshot, taken, err
 	}
-	snapshot, err = s.uploadFairly(ctx, r, p, from, progress)
+	snapshot, err = s.uploadFairly(ctx, slot, r, p, from, progress)
 	return snapshot, taken, err
 }
 
@@ -182,23 +182,23 @@ func (s *Service) runBefore(ctx context.Context, p state.Subject, progress func(
 // the backups to other repositories can use meanwhile.
 func (s *Service) awaitSlot(
 	ctx context.Context, ref state.BackupRepositoryRef, project string, progress func(string),
-) (r *state.BackupRepository, release func(), err error) {
+) (r *state.BackupRepository, slot *uploadSlot, err error) {
 	for {
 		if _, err := s.awaitRepository(ctx, ref, progress); err != nil {
 			return nil, nil, err
 		}
 		progress("waiting for other backups")
-		if release, err = s.slots.acquire(ctx, project); err != nil {
+		if slot, err = s.slots.acquire(ctx, project); err != nil {
 			return nil, nil, err
 		}
 		if _, r, err = s.findWritable(ctx, ref); err != nil {
-			release()
+			slot.release()
 			return nil, nil, err
 		}
 		if !r.Window.IsOpen(s.cfg.Now()) {
-			return r, release, nil
+			return r, slot, nil
 		}
-		release()
+		slot.release()
 	}
 }
 

@@ -111,11 +111,11 @@ func (s *Service) backUpImages(ctx context.Context, ref state.BackupRepositoryRe
 
 func (s *Service) uploadImage(ctx context.Context, body state.BackupRecord, project string, progress func(string)) error {
 	fingerprint := body.Subject
-	r, release, err := s.awaitSlot(ctx, body.BackupRepositoryRef, project, progress)
+	r, slot, err := s.awaitSlot(ctx, body.BackupRepositoryRef, project, progress)
 	if err != nil {
 		return err
 	}
-	defer release()
+	defer slot.release()
 	tags, err := s.historyTags(ctx, r, false)
 	if err != nil {
 		return err

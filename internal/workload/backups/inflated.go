@@ -87,17 +87,17 @@ func (from *source) measure(ctx context.Context) (volumes []measuredVolume) {
 	return volumes
 }
 
-// uploadFairly is upload for a subject whose project has an upload slot. An inflated backup releases that slot. In a restricted
+// uploadFairly is upload for a backup that holds an upload slot. An inflated backup detaches from that slot. In a restricted
 // project it also gives way to the maintenance, and its length is limited. Other projects have no limit, so they never lose
 // a backup to this.
 func (s *Service) uploadFairly(
-	ctx context.Context, r *state.BackupRepository, p state.Subject, from *source, progress func(string),
+	ctx context.Context, slot *uploadSlot, r *state.BackupRepository, p state.Subject, from *source, progress func(string),
 ) (restic.Snapshot, error) {
 	volumes := from.measure(ctx)
 	if !isInflated(volumes) {
 		return s.upload(ctx, r, p.ID, from, progress)
 	}
-	s.slots.releaseEarly(p.Project)
+	slot.detach()
 	if !s.cfg.Store.Local().IsRestricted(p.Project) {
 		return s.upload(ctx, r, p.ID, from, progress)
 	}

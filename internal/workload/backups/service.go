@@ -91,11 +91,11 @@ type Service struct {
 	// locks has a key for each subject that is being backed up, and for each repository that is being maintained. requests has one
 	// for each subject whose backup a client waits for.
 	locks, requests lock.Mutex
-	slots           *uploadSlots
+	slots           uploadSlots
 	// reads bounds the restic processes for the reads of each project. Downloads can take hours, and are bounded separately.
-	reads, downloads *allowance.Pool
+	reads, downloads *allowance.Limiter
 	// fills bounds the volumes that the restricted clients of each project restore at once.
-	fills *allowance.Pool
+	fills *allowance.Limiter
 	// listings has the latest list of each repository, by its ID. A backup never changes, so the list serves to look one up.
 	listings lock.Map[[]restic.Snapshot]
 	// measured says by a backup's ID whether it is truncated, and has nil for one that has not been examined.
@@ -109,9 +109,9 @@ type Service struct {
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, wake: controller.NewSignal(), slots: newUploadSlots(),
-		reads:     allowance.NewPool(processesPerOwner, "reads of backups"),
-		downloads: allowance.NewPool(processesPerOwner, "downloads from backups"),
-		fills:     allowance.NewPool(processesPerOwner, "restores"),
+		reads:     &allowance.Limiter{PerOwner: processesPerOwner},
+		downloads: &allowance.Limiter{PerOwner: processesPerOwner},
+		fills:     &allowance.Limiter{PerOwner: processesPerOwner},
 	}
 }
 

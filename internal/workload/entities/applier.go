@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/collect"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
@@ -44,8 +45,9 @@ type Applier struct {
 	failures sync.Map    // why an entity of a former database could not be removed, by ID
 	done     chan batch
 	working  sync.WaitGroup
-	// workerSlots and reports are semaphores for the workers and for the reports in flight.
-	workerSlots, reports chan struct{}
+	// busyWorkers counts the workers that are executing steps. Only Run's goroutine increments it.
+	busyWorkers atomic.Int32
+	reports     *allowance.Limiter
 
 	// Only Run's goroutine uses the fields below. seen is the view of the last scan, from which work is planned. Newer
 	// changes are not in the queues yet, such as the removal of a volume whose name has been reused.
@@ -63,8 +65,8 @@ type Applier struct {
 func NewApplier(env controller.Env, machine *Machine, owners func() []string) *Applier {
 	a := &Applier{
 		env: env, machine: machine, owners: owners,
-		kicks: controller.NewSignal(), done: make(chan batch), workerSlots: make(chan struct{}, workers),
-		reports: make(chan struct{}, maxReports), restart: map[string]bool{}, queues: newQueues(),
+		kicks: controller.NewSignal(), done: make(chan batch), reports: &allowance.Limiter{Total: maxReports},
+		restart: map[string]bool{}, queues: newQueues(),
 	}
 	machine.recheck = a.Recheck
 	return a
@@ -178,7 +180,7 @@ func (a *Applier) assign(ctx context.Context) {
 	for again := true; again; { // other queues may have waited for one that had nothing to do
 		again = false
 		for _, name := range a.queues.idle() {
-			for len(a.workerSlots) < workers && a.serve(ctx, name) {
+			for a.busyWorkers.Load() < workers && a.serve(ctx, name) {
 				again = true
 			}
 		}
@@ -204,7 +206,7 @@ func (a *Applier) serve(ctx context.Context, name string) (again bool) {
 		a.queues.done(name)
 		return true
 	}
-	a.workerSlots <- struct{}{}
+	a.busyWorkers.Add(1)
 	a.working.Go(func() {
 		b := a.work(ctx, name, steps)
 		select {

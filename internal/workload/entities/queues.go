@@ -1,9 +1,11 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 	"slices"
-	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"incusd/internal/base/collect"
 )
@@ -161,24 +163,20 @@ func inQueues[T any](ctx context.Context, list []T, queue func(T) string, do fun
 	for _, one := range list {
 		byQueue[queue(one)] = append(byQueue[queue(one)], one)
 	}
-	ctx, fail := context.WithCancelCause(ctx)
-	defer fail(nil)
-	places := make(chan struct{}, workers)
-	var working sync.WaitGroup
+	group, working := errgroup.WithContext(ctx)
+	group.SetLimit(workers)
 	for _, elements := range byQueue {
-		places <- struct{}{}
-		working.Go(func() {
-			defer func() { <-places }()
+		group.Go(func() error {
 			for _, one := range elements {
-				if ctx.Err() != nil {
-					return
+				if working.Err() != nil {
+					break
 				}
-				if err := do(ctx, one); err != nil {
-					fail(err)
+				if err := do(working, one); err != nil {
+					return err
 				}
 			}
+			return nil
 		})
 	}
-	working.Wait()
-	return context.Cause(ctx)
+	return cmp.Or(group.Wait(), context.Cause(ctx))
 }

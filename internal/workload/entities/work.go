@@ -48,15 +48,15 @@ func (a *Applier) work(ctx context.Context, queue string, steps []step) batch {
 			}
 			continue
 		}
-		a.reports <- struct{}{}
+		release, _ := a.reports.Wait(context.WithoutCancel(ctx), "") // it fails only with its context
 		reports.Go(func() {
-			defer func() { <-a.reports }()
+			defer release()
 			if err := a.report(ctx, s, *out.report); err != nil || out.again {
 				again(s)
 			}
 		})
 	}
-	<-a.workerSlots
+	a.busyWorkers.Add(-1)
 	a.kicks.Notify()
 	reports.Wait()
 	return b

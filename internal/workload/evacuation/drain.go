@@ -84,12 +84,11 @@ func (d *drain) run(ctx context.Context, from state.MaintenanceState, mode strin
 	if m, ok := d.cfg.Store.Local().Member(d.req.Member); ok && m.IsMovingInstances() && m.Maintenance != d.during {
 		return state.MaintenanceConflict(m, d.during)
 	}
-	select {
-	case d.busy <- struct{}{}: // a repeated request waits for the first, and then finds little to do
-		defer func() { <-d.busy }()
-	case <-ctx.Done():
-		return ctx.Err()
+	release, err := d.busy.Wait(ctx, "") // a repeated request waits for the first, and then finds little to do
+	if err != nil {
+		return err
 	}
+	defer release()
 	if err := d.cfg.ProposeWithin(ctx, storeTimeout, state.KindMemberMaintenance, begin, d.req.By); err != nil {
 		return err
 	}

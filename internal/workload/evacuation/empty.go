@@ -27,12 +27,11 @@ func HasData(view *state.View, member string) bool {
 // something cannot move. It stops no container for good and deletes nothing, and a repeated call continues. The notes say
 // where the unattached volumes are.
 func (s *Service) Empty(ctx context.Context, req Request) (notes []string, err error) {
-	select {
-	case s.emptying <- struct{}{}: // otherwise the moves of the first request would be obstacles to a repeated one
-		defer func() { <-s.emptying }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	release, err := s.emptying.Wait(ctx, "") // otherwise the moves of the first request would be obstacles to a repeated one
+	if err != nil {
+		return nil, err
 	}
+	defer release()
 	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"incusd/internal/base/allowance"
 	"incusd/internal/membership"
 	"incusd/internal/peer"
 
@@ -49,14 +50,14 @@ type Config struct {
 type Service struct {
 	cfg Config
 	// busy is held by the evacuation or restoration that moves this member's instances.
-	busy chan struct{}
+	busy *allowance.Limiter
 	// emptying is held by Empty, around busy.
-	emptying chan struct{}
+	emptying *allowance.Limiter
 }
 
 // New returns a Service. It resumes nothing until Run is called.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, busy: make(chan struct{}, 1), emptying: make(chan struct{}, 1)}
+	return &Service{cfg: cfg, busy: &allowance.Limiter{Total: 1}, emptying: &allowance.Limiter{Total: 1}}
 }
 
 // A Request is an evacuation or a restoration.
@@ -145,7 +146,7 @@ func (s *Service) Run(ctx context.Context) {
 		return ok && m.IsMovingInstances()
 	}
 	for s.cfg.Await(ctx, controller.Members, inProgress) && wait.Sleep(ctx, resumeInterval) {
-		if len(s.busy) == 0 {
+		if !s.busy.InUse() {
 			s.resume(ctx)
 		}
 	}
@@ -157,7 +158,7 @@ func (s *Service) resume(ctx context.Context) {
 		return
 	}
 	m, ok := view.Member(s.cfg.Store.ID())
-	if !ok || !m.IsMovingInstances() || m.Offline || len(s.busy) > 0 {
+	if !ok || !m.IsMovingInstances() || m.Offline || s.busy.InUse() {
 		return
 	}
 	s.cfg.Log.Info("resuming interrupted maintenance", "state", m.Maintenance)

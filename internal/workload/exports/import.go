@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"incusd/api"
-	"incusd/internal/base/allowance"
 	"incusd/internal/config/schema"
 	"incusd/internal/config/support"
 	"incusd/internal/host/storage"
@@ -40,10 +39,9 @@ func (s *Service) OpenImport(ctx context.Context, view *raftstore.View, project,
 	if err != nil {
 		return nil, err
 	}
-	ctx = allowance.WithMemory(ctx, s.importMemory, project)
 	m := &meter{}
 	spool := &spoolDisk{ctx: ctx, service: s, project: owner, restricted: view.IsRestricted(owner), room: view.DiskRoom(owner)}
-	reader, err := format.Open(ctx, from, spool, func(n int) error {
+	reader, err := format.Open(ctx, s.importMemory.Payer(project), from, spool, func(n int) error {
 		m.add(n)
 		return nil
 	})

@@ -65,17 +65,17 @@ type Service struct {
 	cfg    Config
 	spools spoolUsage
 
-	imports, importMemory, exportMemory, storing *allowance.Pool
+	imports, importMemory, exportMemory, storing *allowance.Limiter
 }
 
 // New returns a Service.
 func New(cfg Config) *Service {
 	return &Service{
 		cfg: cfg, spools: spoolUsage{bytes: map[string]int64{}},
-		imports:      allowance.NewPool(MaxImports, "imports of the project"),
-		importMemory: allowance.NewPool(ImportMemory, "imports of the project"),
-		exportMemory: allowance.NewPool(ExportMemory, "exports of the project"),
-		storing:      allowance.NewPool(1, "backups of the project"),
+		imports:      &allowance.Limiter{PerOwner: MaxImports, Work: "imports of the project"},
+		importMemory: &allowance.Limiter{PerOwner: ImportMemory, Work: "imports of the project"},
+		exportMemory: &allowance.Limiter{PerOwner: ExportMemory, Work: "exports of the project"},
+		storing:      &allowance.Limiter{PerOwner: 1, Work: "backups of the project"},
 	}
 }
 

@@ -20,16 +20,16 @@ const (
 	UnpackMemory = 192 << 20
 )
 
-// allowances has a Pool for each kind of work. A transfer may wait for the others, but not the reverse. The holders of memory
+// allowances has a Limiter for each kind of work. A transfer may wait for the others, but not the reverse. The holders of memory
 // read local files, so they never wait for a client or an image server.
-type allowances struct{ transfers, lookups, indexes, memory *allowance.Pool }
+type allowances struct{ transfers, lookups, indexes, memory *allowance.Limiter }
 
 func newAllowances() allowances {
 	return allowances{
-		transfers: allowance.NewPool(MaxTransfers, "image downloads and imports of the project"),
-		lookups:   allowance.NewPool(MaxLookups, "image lookups of the project"),
-		indexes:   allowance.NewPool(1, "downloads of image lists of the project"),
-		memory:    allowance.NewPool(UnpackMemory, "image extractions of the project"),
+		transfers: &allowance.Limiter{PerOwner: MaxTransfers, Work: "image downloads and imports of the project"},
+		lookups:   &allowance.Limiter{PerOwner: MaxLookups, Work: "image lookups of the project"},
+		indexes:   &allowance.Limiter{PerOwner: 1, Work: "downloads of image lists of the project"},
+		memory:    &allowance.Limiter{PerOwner: UnpackMemory, Work: "image extractions of the project"},
 	}
 }
 
@@ -49,10 +49,8 @@ func isConfined(view *raftstore.View, project string) bool {
 	return view.IsRestricted(project) || ok && owner.Config["limits.disk"] != ""
 }
 
-// chargedTo returns a context whose decompressors take their memory from the allowance of a project.
-func (s *Service) chargedTo(ctx context.Context, project string) context.Context {
-	return allowance.WithMemory(ctx, s.allowances.memory, project)
-}
+// memoryOf returns the Payer for the decompressors that work for a project.
+func (s *Service) memoryOf(project string) allowance.Payer { return s.allowances.memory.Payer(project) }
 
 // payerOf returns the owner of the allowance that unpacks an image: the project that has had it for the longest time. So a project
 // cannot move the launches of another into its own queue by copying that project's image. Images that other projects have too use a

@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/durable/reserve"
 )
 
@@ -18,7 +19,8 @@ const (
 type budget struct {
 	// limit is in bytes; 0 means none.
 	limit, used int64
-	guard       *reserve.Guard // of the pool
+	guard       *reserve.Guard  // of the pool
+	payer       allowance.Payer // for the memory of the decompressors
 }
 
 // Spend accounts for n bytes that are about to be written.

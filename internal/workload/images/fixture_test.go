@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -205,7 +206,7 @@ func (m *member) add(contentType string, body []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return u.Fingerprint, m.Add(m.t.Context(), u, Wanted{Project: api.DefaultProject}, nil)
+	return u.Fingerprint, m.Add(m.t.Context(), allowance.Unlimited, u, Wanted{Project: api.DefaultProject}, nil)
 }
 
 func (m *member) mustAdd(contentType string, body []byte) string {

@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/compression"
 )
 
@@ -34,7 +35,7 @@ func isSquashfs(file io.ReaderAt) (bool, error) {
 }
 
 // unpacked returns the tar in a file. Its Close must be called; it does not close the file.
-func unpacked(ctx context.Context, file io.Reader) (io.ReadCloser, error) {
+func unpacked(ctx context.Context, payer allowance.Payer, file io.Reader) (io.ReadCloser, error) {
 	in := bufio.NewReaderSize(file, 1<<20)
 	head, err := in.Peek(compression.HeadLength)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -52,7 +53,7 @@ func unpacked(ctx context.Context, file io.Reader) (io.ReadCloser, error) {
 	case !ok:
 		return nil, unsupported.WithHint("an image is a tar archive, optionally compressed with gzip, bzip2, zstd, xz, lzma or lz4; its root file system may also be a squashfs")
 	}
-	r, err := f.Open(ctx, in)
+	r, err := f.Open(ctx, payer, in)
 	if err != nil {
 		return nil, damaged(err)
 	}

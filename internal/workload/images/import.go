@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/compression"
 	"incusd/internal/base/wait"
 	"incusd/internal/state"
@@ -23,7 +24,7 @@ type Import struct {
 	Upload *Upload
 
 	service *Service
-	project string
+	payer   allowance.Payer
 	limit   int64
 	release func()
 }
@@ -41,7 +42,7 @@ func (s *Service) ReceiveImport(ctx context.Context, project, contentType string
 		release()
 		return nil, err
 	}
-	return &Import{Upload: u, service: s, project: project, limit: limit, release: release}, nil
+	return &Import{Upload: u, service: s, payer: s.memoryOf(project), limit: limit, release: release}, nil
 }
 
 // Discard removes the files, unless they were committed.
@@ -54,8 +55,7 @@ func (im *Import) Discard() {
 func (im *Import) Run(ctx context.Context, w Wanted, by *api.EventRequestor, progress func(string)) error {
 	defer im.Discard()
 	s := im.service
-	ctx = s.chargedTo(ctx, im.project)
-	if err := s.commit(ctx, im.Upload, w, by); !errors.As(err, new(archiveError)) {
+	if err := s.commit(ctx, im.payer, im.Upload, w, by); !errors.As(err, new(archiveError)) {
 		return err
 	}
 	converted, err := im.convert(ctx, progress)
@@ -65,7 +65,7 @@ func (im *Import) Run(ctx context.Context, w Wanted, by *api.EventRequestor, pro
 	im.Upload.Discard()
 	im.Upload = converted
 	w.Fingerprint, w.Filename = "", ""
-	return s.commit(ctx, converted, w, by)
+	return s.commit(ctx, im.payer, converted, w, by)
 }
 
 // An archiveError says that a file is an oci.Archive, which has to be converted.
@@ -89,7 +89,7 @@ func (im *Import) convert(ctx context.Context, progress func(string)) (*Upload, 
 	if err != nil {
 		return nil, err
 	}
-	root, err := oci.NewRootFS(filepath.Join(im.Upload.dir, "layers"), expanded(im.limit), keepReserve(im.Upload.dir))
+	root, err := oci.NewRootFS(filepath.Join(im.Upload.dir, "layers"), expanded(im.limit), keepReserve(im.Upload.dir), im.payer)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +114,7 @@ func (im *Import) openTar(ctx context.Context, progress func(string)) (*os.File,
 		return received, im.Upload.Size, nil
 	}
 	defer received.Close()
-	stream, err := unpacked(ctx, newMeter(im.Upload.Size, "Decompressing the archive: ", progress).reader(received))
+	stream, err := unpacked(ctx, im.payer, newMeter(im.Upload.Size, "Decompressing the archive: ", progress).reader(received))
 	if err != nil {
 		return nil, 0, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/state"
 )
 
@@ -89,7 +90,7 @@ func TestPublicImageOfAnotherServerHasNewerBuilds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := one.Add(t.Context(), u, Wanted{Project: "default", Public: true}, nil); err != nil {
+		if err := one.Add(t.Context(), allowance.Unlimited, u, Wanted{Project: "default", Public: true}, nil); err != nil {
 			t.Fatal(err)
 		}
 		return u.Fingerprint

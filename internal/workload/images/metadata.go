@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/wait"
 	"incusd/internal/shared/yamltext"
 	"incusd/internal/workload/images/oci"
@@ -71,8 +72,8 @@ func inside(name string) (string, bool) {
 }
 
 // readMetadata finds metadata.yaml in a packed tar. If the tar must have the root file system too, it also checks that.
-func readMetadata(ctx context.Context, file io.Reader, unified bool) (*Metadata, error) {
-	in, err := unpacked(ctx, file)
+func readMetadata(ctx context.Context, payer allowance.Payer, file io.Reader, unified bool) (*Metadata, error) {
+	in, err := unpacked(ctx, payer, file)
 	if err != nil {
 		return nil, err
 	}

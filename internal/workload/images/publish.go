@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/collect"
 	"incusd/internal/base/compression"
 	"incusd/internal/config"
@@ -58,7 +59,7 @@ func (s *Service) Publish(ctx context.Context, folder string, m api.ImageMetadat
 	if err != nil {
 		return "", err
 	}
-	err = s.Add(ctx, upload, p.Wanted, by)
+	err = s.Add(ctx, allowance.Unlimited, upload, p.Wanted, by) // publications run one at a time, and must not wait for one project
 	if _, exists := s.cfg.Store.Local().Image(p.Project, upload.Fingerprint); exists && errors.Is(err, api.Conflict) {
 		return upload.Fingerprint, api.Errorf(api.Conflict, "The image already exists: %s", upload.Fingerprint).
 			WithHint("nothing has changed in the instance; incus image alias create NAME %.12s gives the image another name", upload.Fingerprint)

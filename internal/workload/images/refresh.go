@@ -45,7 +45,6 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if !fresh {
 		from.payer = "" // automatic updates run one at a time, and must not wait for the transfers of one project
 	}
-	ctx = s.chargedTo(ctx, from.payer)
 	found, err := s.offerOf(ctx, client, from, fresh)
 	if err != nil {
 		return false, err
@@ -85,7 +84,7 @@ func (s *Service) refresh(ctx context.Context, view *raftstore.View, old *state.
 	if u.Fingerprint == old.Fingerprint {
 		return false, nil // only the property with the digest was edited
 	}
-	next, err := s.rowOf(ctx, u, found.wanted(Wanted{Project: old.Project}))
+	next, err := s.rowOf(ctx, s.memoryOf(from.payer), u, found.wanted(Wanted{Project: old.Project}))
 	if err != nil {
 		return false, err
 	}

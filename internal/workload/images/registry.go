@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/config/schema"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -126,7 +127,8 @@ func (m *manifest) isSourceOf(i *state.Image) bool {
 // pull gets the files of an image in a registry. It reuses those of another project, since the registry has granted access.
 // With another certificate, a different server may have done that.
 func (s *Service) pull(
-	ctx context.Context, view *raftstore.View, m *manifest, certificate string, limit int64, progress func(string),
+	ctx context.Context, payer allowance.Payer, view *raftstore.View, m *manifest, certificate string, limit int64,
+	progress func(string),
 ) (*Upload, error) {
 	all := view.Images()
 	isReusable := func(i *state.Image) bool {
@@ -136,23 +138,25 @@ func (s *Service) pull(
 		if all[n].Size > limit {
 			return nil, tooLarge(limit)
 		}
-		u, err := s.reuse(ctx, all[n].Fingerprint, m, progress)
+		u, err := s.reuse(ctx, payer, all[n].Fingerprint, m, progress)
 		if err == nil {
 			return u, nil
 		}
 		s.cfg.Log.Warn("cannot reuse the image; pulling it again", "fingerprint", all[n].Fingerprint, "err", err)
 	}
-	return s.convert(ctx, m, limit, progress)
+	return s.convert(ctx, payer, m, limit, progress)
 }
 
 // reuse returns the files of an image, if their own metadata have the manifest's digest and are not outdated.
-func (s *Service) reuse(ctx context.Context, fingerprint string, m *manifest, progress func(string)) (*Upload, error) {
+func (s *Service) reuse(
+	ctx context.Context, payer allowance.Payer, fingerprint string, m *manifest, progress func(string),
+) (*Upload, error) {
 	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
-	meta, err := readMetadata(ctx, f.metadata, !f.split())
+	meta, err := readMetadata(ctx, payer, f.metadata, !f.split())
 	if err != nil {
 		return nil, err
 	}
@@ -180,11 +184,12 @@ func (s *Service) pullAgain(
 		return nil, err
 	}
 	m := &manifest{registrySource: from, client: c, digest: i.Properties[oci.DigestProperty]}
-	u, err := s.convert(ctx, m, oci.MaxSize, progress)
+	payer := s.memoryOf(payerOf(s.cfg.Store.Local(), i.Fingerprint))
+	u, err := s.convert(ctx, payer, m, oci.MaxSize, progress)
 	if err == nil && u.Fingerprint != i.Fingerprint { // release 0.4.0 may have converted it
 		u.Discard()
 		m.legacy = true
-		u, err = s.convert(ctx, m, oci.MaxSize, progress)
+		u, err = s.convert(ctx, payer, m, oci.MaxSize, progress)
 	}
 	if err == nil && u.Fingerprint != i.Fingerprint {
 		u.Discard()
@@ -195,7 +200,9 @@ func (s *Service) pullAgain(
 
 // convert downloads the layers of an image, and converts them into a split image of at most limit bytes. All temporary files
 // are in an upload, so the next start removes them after a crash.
-func (s *Service) convert(ctx context.Context, m *manifest, limit int64, progress func(string)) (_ *Upload, err error) {
+func (s *Service) convert(
+	ctx context.Context, payer allowance.Payer, m *manifest, limit int64, progress func(string),
+) (_ *Upload, err error) {
 	defer func() { err = full(err) }()
 	image, err := m.client.Image(ctx, m.digest, m.architectures)
 	if err != nil {
@@ -214,7 +221,7 @@ func (s *Service) convert(ctx context.Context, m *manifest, limit int64, progres
 		return nil, err
 	}
 	defer scratch.Discard()
-	root, err := oci.NewRootFS(filepath.Join(scratch.dir, rootfs), expanded(limit), keepReserve(scratch.dir))
+	root, err := oci.NewRootFS(filepath.Join(scratch.dir, rootfs), expanded(limit), keepReserve(scratch.dir), payer)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/config/application"
 	"incusd/internal/state"
 	"incusd/internal/testenv/registry"
@@ -188,7 +189,7 @@ func TestConfigJSONSurvivesExportImportAndPublish(t *testing.T) {
 	other := newCluster(t).member("id1")
 	u, err := other.copyFrom(t.Context(), transport, address, row.Fingerprint)
 	if err == nil {
-		err = other.Add(t.Context(), u, Wanted{Project: "default"}, nil)
+		err = other.Add(t.Context(), allowance.Unlimited, u, Wanted{Project: "default"}, nil)
 	}
 	volume := t.TempDir()
 	if err = errors.Join(err, other.Unpack(t.Context(), row.Fingerprint, volume, 0, func(string) {})); err != nil {
@@ -222,7 +223,8 @@ func TestLostFilesAreConvertedAgainToTheSameFingerprint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer packed.Close()
-	err = eachEntry(t.Context(), packed, new(budget), newMeter(1, "", func(string) {}), func(name string, head *tar.Header, _ io.Reader) error {
+	b, watch := &budget{payer: allowance.Unlimited}, newMeter(1, "", func(string) {})
+	err = eachEntry(t.Context(), packed, b, watch, func(name string, head *tar.Header, _ io.Reader) error {
 		if head.ModTime.After(registry.FileTime) {
 			t.Errorf("%s has the time of the conversion", name)
 		}
@@ -248,7 +250,7 @@ func TestLostFilesOfAnEarlierReleaseKeepTheirFingerprint(t *testing.T) {
 	offered, err := m.registered(t.Context(), client, from.registry)
 	check(err)
 	offered.manifest.legacy = true
-	earlier, err := m.convert(t.Context(), offered.manifest, oci.MaxSize, func(string) {})
+	earlier, err := m.convert(t.Context(), allowance.Unlimited, offered.manifest, oci.MaxSize, func(string) {})
 	check(err)
 	defer earlier.Discard()
 	if earlier.Fingerprint == row.Fingerprint {
@@ -693,9 +695,10 @@ func (m *member) cacheEarlierConversion(r *registry.Registry, name string) *stat
 	offered, err := m.registered(ctx, client, from.registry)
 	check(err)
 	offered.manifest.legacy = true
-	u, err := m.convert(ctx, offered.manifest, oci.MaxSize, func(string) {})
+	u, err := m.convert(ctx, allowance.Unlimited, offered.manifest, oci.MaxSize, func(string) {})
 	check(err)
-	check(m.Add(ctx, u, Wanted{Project: "default", Cached: true, AutoUpdate: true, source: &from.ImageSource}, nil))
+	wanted := Wanted{Project: "default", Cached: true, AutoUpdate: true, source: &from.ImageSource}
+	check(m.Add(ctx, allowance.Unlimited, u, wanted, nil))
 	row, _ := m.cfg.Store.Local().Image("default", u.Fingerprint)
 	return row
 }
@@ -711,7 +714,8 @@ func TestImageOfAnEarlierReleaseIsNotReused(t *testing.T) {
 		if err != nil || (config.CommandIndex != nil) != want || (config.Environment()["TERM"] == "") != want {
 			t.Errorf("%s has %+v: %v", row.Source.Alias, config, err)
 		}
-		u, err := m.reuse(t.Context(), row.Fingerprint, &manifest{digest: row.Properties[oci.DigestProperty]}, func(string) {})
+		offered := &manifest{digest: row.Properties[oci.DigestProperty]}
+		u, err := m.reuse(t.Context(), allowance.Unlimited, row.Fingerprint, offered, func(string) {})
 		if err == nil {
 			u.Discard()
 		}

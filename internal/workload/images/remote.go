@@ -117,7 +117,6 @@ func (s *Service) Download(ctx context.Context, from Source, w Wanted, by *api.E
 	if from, err = prepare(view, w.Project, from, s.cfg.Architectures); err != nil {
 		return nil, err
 	}
-	ctx = s.chargedTo(ctx, from.payer)
 	from.PublicOnly = view.IsLimited(by)
 	client, err := s.httpClient(view, w.Project, from)
 	if err != nil {
@@ -211,7 +210,7 @@ func (s *Service) downloadFrom(ctx context.Context, client *http.Client, from So
 	if err != nil {
 		return nil, err
 	}
-	err = s.Add(ctx, u, w, by)
+	err = s.Add(ctx, s.memoryOf(from.payer), u, w, by)
 	view = s.cfg.Store.Local()
 	row, ok = view.Image(w.Project, u.Fingerprint)
 	if errors.Is(err, api.Conflict) && ok {
@@ -353,7 +352,7 @@ func (s *Service) filesOf(ctx context.Context, view *raftstore.View, client *htt
 	}
 	tell := func(text string) { s.audience.tell(found.key(), text) }
 	if found.manifest != nil {
-		return s.pull(ctx, view, found.manifest, from.Certificate, limit, tell)
+		return s.pull(ctx, s.memoryOf(from.payer), view, found.manifest, from.Certificate, limit, tell)
 	}
 	if view.ImageExists(found.fingerprint) && mayShare(view, from, found.fingerprint) {
 		f, unlock, err := s.use(ctx, found.fingerprint, tell)

@@ -10,12 +10,12 @@ import (
 	"sync"
 	"time"
 
-	"incusd/internal/peer"
-
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/durable/reserve"
 	"incusd/internal/base/lock"
 	"incusd/internal/controller"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/images/oci"
@@ -101,18 +101,18 @@ type Wanted struct {
 }
 
 // Add commits an upload as an image of a project. It blocks until the image is committed and the reachable members have
-// their replicas. On failure, the upload is removed.
-func (s *Service) Add(ctx context.Context, u *Upload, w Wanted, by *api.EventRequestor) error {
+// their replicas. payer provides the memory for reading the metadata. On failure, the upload is removed.
+func (s *Service) Add(ctx context.Context, payer allowance.Payer, u *Upload, w Wanted, by *api.EventRequestor) error {
 	defer u.Discard()
-	return s.commit(ctx, u, w, by)
+	return s.commit(ctx, payer, u, w, by)
 }
 
 // commit is Add, but keeps the upload after a failure.
-func (s *Service) commit(ctx context.Context, u *Upload, w Wanted, by *api.EventRequestor) error {
+func (s *Service) commit(ctx context.Context, payer allowance.Payer, u *Upload, w Wanted, by *api.EventRequestor) error {
 	if w.Fingerprint != "" && w.Fingerprint != u.Fingerprint {
 		return api.Errorf(api.BadRequest, "fingerprints don't match, got %s expected %s", u.Fingerprint, w.Fingerprint)
 	}
-	row, err := s.rowOf(ctx, u, w)
+	row, err := s.rowOf(ctx, payer, u, w)
 	if err != nil {
 		return err
 	}
@@ -148,8 +148,8 @@ func (s *Service) restoreFiles(ctx context.Context, u *Upload, row *state.Image,
 }
 
 // rowOf builds the row of an upload from its metadata and the options.
-func (s *Service) rowOf(ctx context.Context, u *Upload, w Wanted) (*state.Image, error) {
-	meta, err := u.metadata(ctx)
+func (s *Service) rowOf(ctx context.Context, payer allowance.Payer, u *Upload, w Wanted) (*state.Image, error) {
+	meta, err := u.metadata(ctx, payer)
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +188,7 @@ func (s *Service) publish(u *Upload, commit func() error) error {
 }
 
 // metadata reads what the upload says of itself.
-func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
+func (u *Upload) metadata(ctx context.Context, payer allowance.Payer) (*Metadata, error) {
 	f, err := openFiles(u.dir)
 	if err != nil {
 		return nil, err
@@ -198,9 +198,9 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 		if err != nil {
 			return nil, err
 		}
-		return squashedMetadata(ctx, f.metadata.Name())
+		return squashedMetadata(ctx, payer, f.metadata.Name())
 	}
-	return readMetadata(ctx, f.metadata, !f.split())
+	return readMetadata(ctx, payer, f.metadata, !f.split())
 }
 
 // Unpack unpacks an image into a directory, which gets its rootfs and the files of its metadata. If this member lacks the
@@ -208,7 +208,7 @@ func (u *Upload) metadata(ctx context.Context) (*Metadata, error) {
 // Unpack fails, the directory has an unusable part of the image. It fails with api.ProjectLimit as soon as the image takes
 // more than limit bytes, unless that is 0.
 func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit int64, progress func(string)) error {
-	ctx = s.chargedTo(ctx, payerOf(s.cfg.Store.Local(), fingerprint))
+	payer := s.memoryOf(payerOf(s.cfg.Store.Local(), fingerprint))
 	f, unlock, err := s.use(ctx, fingerprint, progress)
 	if err != nil {
 		return err
@@ -219,7 +219,7 @@ func (s *Service) Unpack(ctx context.Context, fingerprint, into string, limit in
 	}
 	defer s.changed.Notify() // the image may have been deleted meanwhile
 	defer s.pinned.Delete(fingerprint)
-	return f.extract(ctx, into, &budget{limit: limit, guard: reserve.FromContext(ctx)}, progress)
+	return f.extract(ctx, into, &budget{limit: limit, guard: reserve.FromContext(ctx), payer: payer}, progress)
 }
 
 // use returns the verified files of an image. They stay there until the caller calls unlock.

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/state"
 )
 
@@ -97,7 +98,7 @@ func TestImageHasWhatItsFileAndItsSenderSay(t *testing.T) {
 	}
 	want := Wanted{Project: api.DefaultProject, Filename: "tiny.tar", Public: true, Properties: map[string]string{"os": "", "note": "a"},
 		Aliases: []string{"tiny"}, Profiles: []string{"default"}}
-	if err := m.Add(t.Context(), u, want, nil); err != nil {
+	if err := m.Add(t.Context(), allowance.Unlimited, u, want, nil); err != nil {
 		t.Fatal(err)
 	}
 	view := m.Local()
@@ -125,8 +126,9 @@ func TestImageHasWhatItsFileAndItsSenderSay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Add(t.Context(), u, Wanted{Project: api.DefaultProject, Fingerprint: "abc"}, nil); err == nil || !strings.Contains(err.Error(), "fingerprints don't match") {
-		t.Errorf("with another fingerprint: %v", err)
+	mismatch := m.Add(t.Context(), allowance.Unlimited, u, Wanted{Project: api.DefaultProject, Fingerprint: "abc"}, nil)
+	if mismatch == nil || !strings.Contains(mismatch.Error(), "fingerprints don't match") {
+		t.Errorf("with another fingerprint: %v", mismatch)
 	}
 }
 
@@ -140,7 +142,7 @@ func TestFilesGoWhenNoProjectNeedsThem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Add(t.Context(), u, Wanted{Project: "web"}, nil); err != nil {
+	if err := m.Add(t.Context(), allowance.Unlimited, u, Wanted{Project: "web"}, nil); err != nil {
 		t.Fatal(err)
 	}
 	settle := func() {

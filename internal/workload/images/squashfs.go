@@ -31,8 +31,8 @@ func withSmallQueues(args ...string) []string {
 
 // squashedMetadata reads metadata.yaml of an image that is a single squashfs. The disk of the daemon gets nothing of it: a
 // small image can have a file that would fill the disk.
-func squashedMetadata(ctx context.Context, file string) (*Metadata, error) {
-	release, err := allowance.TakeMemory(ctx, squashMemory)
+func squashedMetadata(ctx context.Context, payer allowance.Payer, file string) (*Metadata, error) {
+	release, err := payer(ctx, squashMemory)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func unsquash(ctx context.Context, file, into string, b *budget, parts ...string
 	if err := unsquashfs.Check(); err != nil {
 		return err
 	}
-	release, err := allowance.TakeMemory(ctx, squashMemory)
+	release, err := b.payer(ctx, squashMemory)
 	if err != nil {
 		return err
 	}

@@ -134,7 +134,7 @@ func (s *Service) RemoteAliases(
 		return nil, err
 	}
 	defer client.CloseIdleConnections()
-	ctx, cancel := context.WithTimeout(s.chargedTo(ctx, project), listingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, listingTimeout)
 	defer cancel()
 	ctx = allowance.WithQueue(ctx, allowance.Queue{Length: MaxWaitingListings, Timeout: listingTimeout})
 	images, err := s.listOf(ctx, client, from, true) // the cache may have a server that only another project can reach

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/state"
 )
 
@@ -90,7 +91,7 @@ func TestUnknownImageIsImportedOrDiscarded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Add(t.Context(), u, Wanted{Project: "nosuch"}, nil); err == nil {
+	if err := m.Add(t.Context(), allowance.Unlimited, u, Wanted{Project: "nosuch"}, nil); err == nil {
 		t.Fatal("imported into a project that does not exist")
 	}
 	m.requireState("failed import", fingerprint, true, true)
@@ -113,7 +114,7 @@ func TestRefusedImportLeavesNoFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Add(t.Context(), u, Wanted{Project: "nosuch"}, nil); err == nil {
+	if err := m.Add(t.Context(), allowance.Unlimited, u, Wanted{Project: "nosuch"}, nil); err == nil {
 		t.Fatal("imported into a project that does not exist")
 	}
 	if err := m.reconcile(t.Context(), m.Local()); err != nil {

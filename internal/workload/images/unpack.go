@@ -141,7 +141,7 @@ func leaves(name string) error {
 
 // eachEntry calls add with each entry of a packed tar.
 func eachEntry(ctx context.Context, file io.Reader, b *budget, watch *meter, add func(name string, head *tar.Header, content io.Reader) error) error {
-	stream, err := unpacked(ctx, watch.reader(file))
+	stream, err := unpacked(ctx, b.payer, watch.reader(file))
 	if err != nil {
 		return err
 	}

@@ -121,11 +121,9 @@ func (s *Service) startAtOnce(id string) {
 			return
 		}
 		defer unlock()
-		select {
-		case s.takeoverSlots <- struct{}{}:
+		if release, err := s.takeoverSlots.Wait(ctx, ""); err == nil {
+			defer release()
 			s.autostart(ctx, id)
-			<-s.takeoverSlots
-		case <-ctx.Done():
 		}
 	})
 }

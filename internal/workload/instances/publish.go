@@ -15,14 +15,14 @@ import (
 // the fingerprint; see images.Service.Publish. It waits for any other publication. The instance must have no file session, and new
 // ones wait until it has been read.
 func (s *Service) Publish(ctx context.Context, id string, snap *state.Snapshot, p images.Publication, by *api.EventRequestor, progress func(string)) (fingerprint string, err error) {
-	if s.publishing.IsFull() {
+	if s.publishing.InUse() {
 		progress("waiting for another image that is being made")
 	}
 	var project string
 	if i, ok := s.cfg.Store.Local().Instance(id); ok {
 		project = i.Project
 	}
-	free, err := s.publishing.Take(ctx, project)
+	free, err := s.publishing.Wait(ctx, project)
 	if err != nil {
 		return "", err
 	}

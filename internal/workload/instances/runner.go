@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/wait"
 	"incusd/internal/config/application"
 	"incusd/internal/controller"
@@ -134,7 +135,7 @@ func (r *runner) retryAfter(d time.Duration) {
 type runnerSet struct {
 	host *host
 	// slots limits concurrent reconciliations.
-	slots chan struct{}
+	slots *allowance.Limiter
 	// startDue wakes the autostart loop.
 	startDue controller.Signal
 	// startAtOnce is Service.startAtOnce.
@@ -151,7 +152,7 @@ type runnerSet struct {
 
 func newRunnerSet(h *host) *runnerSet {
 	return &runnerSet{
-		host: h, slots: make(chan struct{}, parallelism), byID: map[string]*runner{},
+		host: h, slots: &allowance.Limiter{Total: parallelism}, byID: map[string]*runner{},
 		startDue: controller.NewSignal(), quorumLost: controller.NewSignal(),
 	}
 }
@@ -194,12 +195,10 @@ func (s *runnerSet) schedule(r *runner) {
 // reconcileQueued reconciles an instance when a slot is free. It takes the lock only then, so that no request waits for
 // other instances.
 func (s *runnerSet) reconcileQueued(ctx context.Context, r *runner) {
-	select {
-	case s.slots <- struct{}{}:
-	case <-ctx.Done():
+	freeSlot, err := s.slots.Wait(ctx, "")
+	if err != nil {
 		return
 	}
-	freeSlot := sync.OnceFunc(func() { <-s.slots })
 	defer freeSlot()
 
 	op := newOperation(opReconcile)

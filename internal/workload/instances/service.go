@@ -3,6 +3,7 @@ package instances
 import (
 	"sync/atomic"
 
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/lock"
 	"incusd/internal/controller"
 	"incusd/internal/server/operations"
@@ -40,11 +41,11 @@ type Service struct {
 	wake   controller.Signal
 	rescan atomic.Bool
 	// publishing admits one publication at a time.
-	publishing *lock.Slots
+	publishing *allowance.Limiter
 	// exports has a lock.Write for each export of an instance, and a lock.Quiesce for each request that preempts them.
 	exports lock.Table
 	// takeoverSlots limits the concurrent starts of startAtOnce.
-	takeoverSlots chan struct{}
+	takeoverSlots *allowance.Limiter
 }
 
 // Task and Progress are short names for the types of the Prepare methods.
@@ -65,7 +66,8 @@ func NewService(containers *Containers, moves *moves.Service) *Service {
 	h, runners := containers.host, containers.runners
 	s := &Service{
 		Containers: containers, Status: Status{h}, Exec: Exec{h}, Files: Files{h, runners}, Logs: Logs{h}, Snapshots: Snapshots{h, runners},
-		moves: moves, wake: controller.NewSignal(), publishing: lock.NewSlots(1), takeoverSlots: make(chan struct{}, parallelism),
+		moves: moves, wake: controller.NewSignal(),
+		publishing: &allowance.Limiter{Total: 1}, takeoverSlots: &allowance.Limiter{Total: parallelism},
 	}
 	runners.startAtOnce = s.startAtOnce
 	return s

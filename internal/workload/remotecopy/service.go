@@ -50,13 +50,13 @@ type Config struct {
 // A Service prepares this member's side of copies between clusters. Its Prepare methods refuse at once what they can.
 type Service struct {
 	cfg        Config
-	copies     *allowance.Pool
+	copies     *allowance.Limiter
 	departures departures
 }
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, copies: allowance.NewPool(MaxCopies, "copies between clusters of the project")}
+	return &Service{cfg: cfg, copies: &allowance.Limiter{PerOwner: MaxCopies, Work: "copies between clusters of the project"}}
 }
 
 // MaxCopies limits the copies that a restricted project sends from a member, and separately those that it receives. The peer may be

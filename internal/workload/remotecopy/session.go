@@ -64,7 +64,7 @@ type Task struct {
 	role, kind string
 	work       func(ctx context.Context, s *session) error
 	// copies has the allowance of project. It is nil if that has no limit.
-	copies  *allowance.Pool
+	copies  *allowance.Limiter
 	project string
 }
 

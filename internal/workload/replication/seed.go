@@ -83,7 +83,7 @@ func (s *Service) seed(ctx context.Context, id string, o roundOptions) (took tim
 		return 0, nil
 	}
 	i, _ := view.Instance(id)
-	free, err := s.firstRounds.Take(ctx, i.Project)
+	free, err := s.firstRounds.Wait(ctx, i.Project)
 	if err != nil {
 		return 0, err
 	}

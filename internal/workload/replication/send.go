@@ -198,7 +198,7 @@ func (s *Service) takeSlot(ctx context.Context, id string) (free func(), err err
 	} else if r, ok := view.Replication(id); ok && r.Last == nil {
 		slots = s.firstRounds
 	}
-	return slots.Take(ctx, project)
+	return slots.Wait(ctx, project)
 }
 
 // readReady returns the replication of an instance of this member from a linearizable read, or why no round can begin.

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"incusd/internal/base/lock"
+	"incusd/internal/base/allowance"
 	"incusd/internal/peer"
 	"incusd/internal/workload/entities"
 
@@ -111,10 +111,10 @@ type Service struct {
 	wake      controller.Signal
 	freezes   freezes
 	started   time.Time
-	// Each channel has one element for each round of its class in progress.
-	rounds, firstRounds, restrictedRounds *lock.Slots
-	// scrubs has an element while a verification runs in the background.
-	scrubs chan struct{}
+	// Each class of rounds has its own limit.
+	rounds, firstRounds, restrictedRounds *allowance.Limiter
+	// scrubs admits one verification in the background at a time.
+	scrubs *allowance.Limiter
 
 	refusals refusals
 	// firstRoundTicks counts the reports of progress by the rounds that a receiver awaits.
@@ -137,10 +137,10 @@ func New(replicas *Replicas, instances Instances) *Service {
 		instances:        instances,
 		started:          replicas.cfg.Now(),
 		wake:             controller.NewSignal(),
-		rounds:           lock.NewSlots(maxRounds),
-		firstRounds:      lock.NewSlots(maxFirstRounds),
-		restrictedRounds: lock.NewSlots(maxRestrictedRounds),
-		scrubs:           make(chan struct{}, 1),
+		rounds:           &allowance.Limiter{Total: maxRounds},
+		firstRounds:      &allowance.Limiter{Total: maxFirstRounds},
+		restrictedRounds: &allowance.Limiter{Total: maxRestrictedRounds},
+		scrubs:           &allowance.Limiter{Total: 1},
 		space:            map[string]*spaceCheck{},
 		failures:         map[string]roundFailure{},
 		synced:           map[string]time.Time{},

@@ -95,12 +95,11 @@ func (s *Service) verify(ctx context.Context, id string, v verifier) (difference
 	defer unlock()
 	defer func() { err = interrupted(ctx, err) }()
 	if v.background {
-		select {
-		case s.scrubs <- struct{}{}:
-			defer func() { <-s.scrubs }()
-		case <-ctx.Done():
-			return "", ctx.Err()
+		release, err := s.scrubs.Wait(ctx, "")
+		if err != nil {
+			return "", err
 		}
+		defer release()
 	}
 	view, r, err := s.readReady(ctx, id, "")
 	if err != nil || !v.requested && time.Now().Before(r.Verification.Due) {

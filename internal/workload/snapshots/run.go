@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/base/lock"
+	"incusd/internal/base/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/state"
 )
@@ -26,7 +26,7 @@ type Takers struct{ Instance, Volume Taker }
 func (s *Service) Run(ctx context.Context, takers Takers) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: lock.NewSlots(parallelism)}
+	sched := scheduler{Service: s, takers: takers, tasks: &tasks, slots: &allowance.Limiter{Total: parallelism}}
 	logged := map[string]string{}
 	controller.Loop{Wake: s.wake, Retry: retryInterval}.Run(ctx, s.cfg.Env, func(ctx context.Context, pass *controller.Pass) error {
 		pass.RepeatNextMinute(s.now())

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/base/lock"
+	"incusd/internal/base/allowance"
 	"incusd/internal/config/schedule"
 	"incusd/internal/controller"
 	"incusd/internal/controller/warnings"
@@ -42,7 +42,7 @@ type scheduler struct {
 	*Service
 	takers Takers
 	tasks  *sync.WaitGroup
-	slots  *lock.Slots
+	slots  *allowance.Limiter
 }
 
 func (s scheduler) pass(ctx context.Context, view *state.View) {
@@ -93,7 +93,7 @@ func (s scheduler) start(ctx context.Context, parent state.Subject, take Taker, 
 	r.active = true
 	s.runs[parent.ID] = r
 	s.tasks.Go(func() {
-		free, err := s.slots.Take(ctx, parent.Project)
+		free, err := s.slots.Wait(ctx, parent.Project)
 		if err != nil {
 			return
 		}

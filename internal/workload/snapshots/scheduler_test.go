@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"incusd/internal/base/lock"
+	"incusd/internal/base/allowance"
 	"incusd/internal/controller"
 	"incusd/internal/controller/controllertest"
 	"incusd/internal/state"
@@ -31,7 +31,7 @@ func (s *scenario) play(t *testing.T, minutes int) (runs []int, warns bool) {
 	begun := time.Now()
 	service := New(Config{Env: controller.Env{Store: s.Store(t), Now: time.Now, Log: slog.New(slog.DiscardHandler)}})
 	view := func() *state.View { return service.cfg.Store.Local().View }
-	sched := scheduler{Service: service, tasks: new(sync.WaitGroup), slots: lock.NewSlots(1)}
+	sched := scheduler{Service: service, tasks: new(sync.WaitGroup), slots: &allowance.Limiter{Total: 1}}
 	sched.takers.Instance = func(ctx context.Context, id string, req Request) error {
 		runs = append(runs, int(time.Since(begun).Minutes()))
 		if len(runs) <= s.failures {

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 )
 
 const (
@@ -81,7 +82,7 @@ func needRoot(t testing.TB) {
 
 // unpackAll unpacks each state into a directory named by its number.
 func unpackAll(ctx context.Context, archive []byte, into string, limit int64) error {
-	r, err := Open(ctx, bytes.NewReader(archive), &testDisk{room: 64 << 20}, nil)
+	r, err := Open(ctx, allowance.Unlimited, bytes.NewReader(archive), &testDisk{room: 64 << 20}, nil)
 	if err != nil {
 		return err
 	}
@@ -257,7 +258,8 @@ func TestEveryTruncationAndAWrongChecksumAreNoticed(t *testing.T) {
 }
 
 func TestAnEmptyArchiveIsReportedAsSuch(t *testing.T) {
-	if _, err := Open(t.Context(), strings.NewReader(""), nil, nil); !errors.Is(err, api.BadRequest) || !strings.Contains(err.Error(), "is empty") {
+	_, err := Open(t.Context(), allowance.Unlimited, strings.NewReader(""), nil, nil)
+	if !errors.Is(err, api.BadRequest) || !strings.Contains(err.Error(), "is empty") {
 		t.Errorf("got %v", err)
 	}
 }

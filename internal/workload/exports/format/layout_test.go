@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 )
 
 // A testDisk has room for some bytes.
@@ -36,7 +37,7 @@ func (d *testDisk) Reserve(n int64) error {
 
 func open(t *testing.T, archive []byte) *Reader {
 	t.Helper()
-	r, err := Open(t.Context(), bytes.NewReader(archive), nil, nil)
+	r, err := Open(t.Context(), allowance.Unlimited, bytes.NewReader(archive), nil, nil)
 	must(t, err)
 	t.Cleanup(r.Close)
 	return r
@@ -119,7 +120,7 @@ func TestAVolumeOfLXD6IsImported(t *testing.T) {
 
 func TestAnOptimizedArchiveOfLXD4NamesTheCause(t *testing.T) {
 	for _, index := range []string{"{name: c, optimized: true}", "{name: c}"} {
-		_, err := Open(t.Context(), bytes.NewReader(tarOf(t, index, file("container.bin", "x"))), nil, nil)
+		_, err := Open(t.Context(), allowance.Unlimited, bytes.NewReader(tarOf(t, index, file("container.bin", "x"))), nil, nil)
 		if err == nil || !strings.Contains(api.AsError(err).Hint, "without --optimized-storage") {
 			t.Errorf("%s: %v", index, err)
 		}
@@ -163,7 +164,7 @@ func TestOnlyAnArchiveInAnotherOrderTakesDiskSpace(t *testing.T) {
 		want    error
 	}{{ordered, 0, nil}, {appended, spoolMemory + 1<<20, nil}, {appended, 1 << 20, api.ProjectLimit}} {
 		disk, into := &testDisk{room: c.room}, t.TempDir()
-		r, err := Open(t.Context(), bytes.NewReader(c.archive), disk, nil)
+		r, err := Open(t.Context(), allowance.Unlimited, bytes.NewReader(c.archive), disk, nil)
 		if !errors.Is(err, c.want) {
 			t.Fatalf("with %d bytes of room: %v", c.room, err)
 		}
@@ -232,7 +233,8 @@ func TestSettingsCostLittleToCompareAndCannotRepeat(t *testing.T) {
 		t.Errorf("%d bytes for %s", used, differences)
 	}
 
-	_, err := Open(t.Context(), bytes.NewReader(tarOfEntries(t, slices.Repeat([]entry{indexWith("true")}, 20)...)), nil, nil)
+	archive := tarOfEntries(t, slices.Repeat([]entry{indexWith("true")}, 20)...)
+	_, err := Open(t.Context(), allowance.Unlimited, bytes.NewReader(archive), nil, nil)
 	if !strings.Contains(fmt.Sprint(err), "more than 8 files with settings") {
 		t.Errorf("a repeated index: %v", err)
 	}

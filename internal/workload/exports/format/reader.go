@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/compression"
 	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
@@ -52,9 +53,9 @@ type Reader struct {
 }
 
 // Open reads the settings of an archive. Unless they come first, it reads the whole archive into a file of disk. check, unless
-// it is nil, is called with the number of decompressed bytes after each read, and can fail it. Close must be called after a
-// success.
-func Open(ctx context.Context, from io.Reader, disk SpoolDisk, check func(n int) error) (*Reader, error) {
+// it is nil, is called with the number of decompressed bytes after each read, and can fail it. payer provides the memory of the
+// decompressor. Close must be called after a success.
+func Open(ctx context.Context, payer allowance.Payer, from io.Reader, disk SpoolDisk, check func(n int) error) (*Reader, error) {
 	in := bufio.NewReaderSize(from, 256<<10)
 	head, err := in.Peek(compression.HeadLength)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -69,7 +70,7 @@ func Open(ctx context.Context, from io.Reader, disk SpoolDisk, check func(n int)
 	case !ok:
 		return nil, unsupported.WithHint("a backup is a tar archive, optionally compressed with gzip, zstd, xz, lzma, bzip2 or lz4")
 	}
-	decompressed, err := f.Open(ctx, in)
+	decompressed, err := f.Open(ctx, payer, in)
 	if err != nil {
 		return nil, unreadable(err)
 	}

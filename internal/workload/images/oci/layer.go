@@ -20,6 +20,7 @@ import (
 	"github.com/opencontainers/umoci/oci/layer"
 
 	"incusd/api"
+	"incusd/internal/base/allowance"
 	"incusd/internal/base/compression"
 	"incusd/internal/base/wait"
 	"incusd/internal/host/archive"
@@ -45,6 +46,7 @@ type RootFS struct {
 	dir     string
 	limit   int64
 	reserve func(n int64) error
+	payer   allowance.Payer
 	// written is the size of the entries so far, and read that of the tar streams. They differ by holes and by headers.
 	written, read int64
 	entries       int
@@ -60,9 +62,10 @@ type RootFS struct {
 }
 
 // NewRootFS creates the directory of a root file system. Only root may have access to its parent, since layers have setuid files.
-// The layers may take limit bytes, at most MaxSize. reserve is called before n bytes are written, and may refuse them.
-func NewRootFS(dir string, limit int64, reserve func(n int64) error) (*RootFS, error) {
-	r := &RootFS{dir: filepath.Clean(dir), limit: min(limit, MaxSize), reserve: reserve, times: map[[16]byte]time.Time{}}
+// The layers may take limit bytes, at most MaxSize. reserve is called before n bytes are written, and may refuse them. payer
+// provides the memory of the decompressors.
+func NewRootFS(dir string, limit int64, reserve func(n int64) error, payer allowance.Payer) (*RootFS, error) {
+	r := &RootFS{dir: filepath.Clean(dir), limit: min(limit, MaxSize), reserve: reserve, payer: payer, times: map[[16]byte]time.Time{}}
 	if err := os.Mkdir(r.dir, 0o700); err != nil {
 		return nil, err
 	}
@@ -90,7 +93,7 @@ func (r *RootFS) Apply(ctx context.Context, l Layer, blob io.Reader) error {
 }
 
 func (r *RootFS) apply(ctx context.Context, l Layer, blob io.Reader) error {
-	decompressed, err := decompress(ctx, blob)
+	decompressed, err := decompress(ctx, r.payer, blob)
 	if err != nil {
 		return err
 	}
@@ -130,11 +133,11 @@ func stagedName(name string) string {
 }
 
 // decompress reads the formats that layers may have: gzip, zstd and none.
-func decompress(ctx context.Context, blob io.Reader) (io.ReadCloser, error) {
+func decompress(ctx context.Context, payer allowance.Payer, blob io.Reader) (io.ReadCloser, error) {
 	in := bufio.NewReaderSize(blob, 1<<20)
 	head, _ := in.Peek(compression.HeadLength) // the next read reports a failure
 	if f, _ := compression.Detect(head); f.Extension == ".tar.gz" || f.Extension == ".tar.zst" {
-		return f.Open(ctx, in)
+		return f.Open(ctx, payer, in)
 	}
 	return io.NopCloser(in), nil
 }

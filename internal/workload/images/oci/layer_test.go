@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"testing"
 
+	"incusd/internal/base/allowance"
 	"incusd/internal/testenv/registry"
 )
 
@@ -41,7 +42,7 @@ func TestEntriesOfALayerTakeLittleMemory(t *testing.T) {
 			last = liveHeap()
 		}
 		return nil
-	})
+	}, allowance.Unlimited)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +59,7 @@ func TestWhiteoutDeletesNothingThroughALink(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("layers have files of root")
 	}
-	root, err := NewRootFS(filepath.Join(t.TempDir(), "root"), MaxSize, func(int64) error { return nil })
+	root, err := NewRootFS(filepath.Join(t.TempDir(), "root"), MaxSize, func(int64) error { return nil }, allowance.Unlimited)
 	if err != nil {
 		t.Fatal(err)
 	}
