@@ -2,7 +2,7 @@
 //
 // The server's plan of missing subjects and the client's commands that take a name both call Default, so they choose the same backup.
 // The choice rests only on fields of the REST API. Within one repository it follows DefaultFor, because only the server knows the
-// order in which the backups were taken.
+// order in which the backups were taken. The web page repeats the preferences for a deleted subject, in its defaultBackup.
 package backupchoice
 
 import (

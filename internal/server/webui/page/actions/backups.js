@@ -139,7 +139,9 @@ export const backUpSubject = (status, project, repositories) => ({
 /** @param {Backup} backup */
 export const shortID = (backup) => backup.id.slice(0, 8);
 
-/** @type {(subject: Subject, backup: Backup, request: {name?: string, copy?: boolean, replace?: boolean}, member?: string) => Step} */
+/** @typedef {{name?: string, volume_id?: string, copy?: boolean, replace?: boolean}} RestoreRequest */
+
+/** @type {(subject: Subject, backup: Backup, request: RestoreRequest, member?: string) => Step} */
 export function restoreStep(subject, backup, request, member) {
   const { project = "default" } = subject;
   const flags = ["--repo", backup.repository, ...(request.copy ? ["--as", request.name] : []), ...targetFlag(member)];

@@ -17,28 +17,40 @@ import { memberField } from "./placement.js";
 export const loadMissingPlan = () => get("/1.0/backup-missing?all-projects=true");
 
 /**
+ * defaultBackup is backupchoice.Default of the Go code, for a subject without origins.
+ * @type {(versions: Backup[], id: string) => Backup}
+ */
+function defaultBackup(versions, id) {
+  /** @type {((b: Backup) => unknown)[]} */
+  const preferences = [(b) => !b.defect, (b) => !b.foreign, (b) => b.default_for?.includes(id), (b) => !b.predecessor];
+  return preferences.reduce((rest, isPreferred) => (rest.some(isPreferred) ? rest.filter(isPreferred) : rest), versions)[0];
+}
+
+/**
  * restoreDeleted never replaces data: the server refuses a name that another container has taken.
- * @param {Backup[]} versions the backups of one container or volume, the latest first
+ * @param {Backup} latest the latest backup of the container or volume itself
+ * @param {Backup[]} backups all backups, the latest first; that of a container may include the volume
  * @param {Project | undefined} project
  * @param {string | undefined} problem why the server has planned no restore of this lost container or volume
  * @returns {Action}
  */
-export function restoreDeleted(versions, project, problem) {
-  const defaults = versions.filter((b) => b.default_for?.includes(b.subject_id));
-  const preferred = defaults.find((b) => !b.predecessor && !b.foreign) ?? defaults[0] ?? versions[0];
+export function restoreDeleted(latest, backups, project, problem) {
+  const id = latest.subject_id;
+  const versions = backups.filter((b) => b.subject_id === id || b.volumes?.some((v) => v.subject_id === id));
+  const preferred = defaultBackup(versions, id);
   /** @type {(b: Backup) => [string, string]} */
   const choice = (b) => [b.id, `${date(b.created_at)}, ${b.name} in ${b.repository}${b.defect ? ` (${b.defect})` : ""}`];
   return {
     verb: "Restore",
-    subject: subjectName(versions[0]),
+    subject: subjectName(latest),
     obstacle: needsQuorum(),
     body: ({ copy }) => [
       problem && html`<p class="bad">${problem}</p>`,
       choiceField("backup", "Backup", versions.map(choice), { defaultValue: preferred.id }),
       memberField(project),
       checkField("copy", "As a copy with another name"),
-      copy && textField("name", "Name of the copy", { required: true, defaultValue: `${preferred.name}-restored` }),
-      !preferred.pool &&
+      copy && textField("name", "Name of the copy", { required: true, defaultValue: `${latest.name}-restored` }),
+      !latest.pool &&
         note(
           copy
             ? "The copy is stopped, and has new addresses and its own volumes."
@@ -47,7 +59,10 @@ export function restoreDeleted(versions, project, problem) {
     ],
     steps({ backup, copy, name = "", target }) {
       const chosen = versions.find((b) => b.id === backup) ?? preferred;
-      return [restoreStep(chosen, chosen, copy ? { name: name.trim(), copy: true } : { name: chosen.name }, target)];
+      const included = chosen.volumes?.find((v) => v.subject_id === id);
+      const subject = included ? { ...included, project: latest.project } : chosen;
+      const request = copy ? { name: name.trim(), copy: true } : { name: subject.name };
+      return [restoreStep(subject, chosen, included ? { ...request, volume_id: id } : request, target)];
     },
   };
 }

@@ -156,12 +156,13 @@ function deletedTable(backups, statuses, missing, projects) {
       {
         name: "Actions",
         kind: "actions",
-        cell: (all) =>
+        cell: ([latest]) =>
           actionButton(
             restoreDeleted(
-              all,
-              projects.find(({ name }) => name === all[0].project),
-              missing.find((item) => item.subject_id === all[0].subject_id)?.problem,
+              latest,
+              backups,
+              projects.find(({ name }) => name === latest.project),
+              missing.find((item) => item.subject_id === latest.subject_id)?.problem,
             ),
           ),
       },
