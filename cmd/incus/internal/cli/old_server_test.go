@@ -66,3 +66,14 @@ func TestOnlyIncusdBeforeTheOldestSupportedReleaseIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyBetweenClustersRefusesAnOldServer(t *testing.T) {
+	for build, want := range map[string]error{"0.4.0": api.VersionTooOld, "0.5.0": nil} {
+		s := clitest.NewShell(t)
+		s.Reply("GET /internal/build", api.ServerBuild{Version: build})
+		_, err := cli.New(s.System).ConnectPair(t.Context(), "local:a", "local:b", api.ModePull, "")
+		if !errors.Is(err, want) || err != nil && !strings.Contains(api.AsError(err).Hint, "incus export") {
+			t.Errorf("%s: got %v, want %v", build, err, want)
+		}
+	}
+}

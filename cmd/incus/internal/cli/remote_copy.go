@@ -1,6 +1,9 @@
 package cli
 
 import (
+	"context"
+	"errors"
+
 	"incusd/api"
 	"incusd/client"
 )
@@ -16,8 +19,8 @@ type RemotePair struct {
 }
 
 // ConnectPair returns clients for the remotes of two arguments, each "[remote:]name". project, if not empty, is that of the
-// target.
-func (a *App) ConnectPair(source, destination, mode, project string) (p *RemotePair, err error) {
+// target. It refuses a server that is too old, which may not verify the copy or protect the source of a move.
+func (a *App) ConnectPair(ctx context.Context, source, destination, mode, project string) (p *RemotePair, err error) {
 	if mode != api.ModePull && mode != api.ModePush && mode != api.ModeRelay {
 		return nil, api.Errorf(api.BadRequest, "Invalid transfer mode %q", mode).WithHint("use pull, push or relay")
 	}
@@ -31,6 +34,13 @@ func (a *App) ConnectPair(source, destination, mode, project string) (p *RemoteP
 	}
 	if mode == api.ModePush {
 		p.listener = a.Conn
+	}
+	for _, c := range []*client.Client{p.Source, p.Target} {
+		if err := RefuseOldServer(ctx, c); errors.Is(err, api.VersionTooOld) {
+			return nil, api.AsError(err).WithHint("upgrade both servers (docs/how-to/upgrade.md), or use incus export and incus import")
+		} else if err != nil {
+			return nil, err
+		}
 	}
 	if project != "" {
 		p.Target = p.Target.WithProject(project)

@@ -32,7 +32,7 @@ func prepareRemoteCopy(ctx context.Context, a *cli.App, source, destination, cop
 	if _, r.name, err = a.ParseRemote(source); err != nil {
 		return r, err
 	}
-	if r.RemotePair, err = a.ConnectPair(source, destination, f.mode, f.project); err != nil {
+	if r.RemotePair, err = a.ConnectPair(ctx, source, destination, f.mode, f.project); err != nil {
 		return r, err
 	}
 	if r.post, err = copyRequest(ctx, r.Source, r.name); err != nil {

@@ -26,7 +26,7 @@ type remoteVolumeCopy struct {
 func prepareRemoteVolumeCopy(
 	ctx context.Context, a *cli.App, from, volume, to, name string, f volumeCopyFlags,
 ) (r remoteVolumeCopy, err error) {
-	if r.RemotePair, err = a.ConnectPair(from, to, f.mode, f.project); err != nil {
+	if r.RemotePair, err = a.ConnectPair(ctx, from, to, f.mode, f.project); err != nil {
 		return r, err
 	}
 	_, pool, _ := strings.Cut(from, ":")
