@@ -106,8 +106,8 @@ type Round struct {
 	Bytes int64
 	// Missing has the IDs of the source's snapshots that were wanted but skipped, because their data are gone.
 	Missing []string
-	// Verified says that Send has found every state equal to its source. It has not if a source was in use, or if the receiver
-	// cannot compare. Compared is how many bytes each end has read for that.
+	// Verified says that Send has found every state equal to its source. It has not if a source was in use. Compared is how
+	// many bytes each end has read for that.
 	Verified bool
 	Compared int64
 }
@@ -155,8 +155,9 @@ type offer struct {
 	Seed        bool         `json:"seed,omitempty"`
 	// Image is set if the pool has unpacked the volume's image; see imageBase.
 	Image bool `json:"image,omitempty"`
-	// Compares is set if the receiver knows opCompare, and NoDevices if it replaces device nodes.
-	Compares  bool `json:"compares,omitempty"`
+	// Compares says that the receiver knows opCompare. One before release 0.4.0, in another cluster, does not, and is refused.
+	Compares bool `json:"compares,omitempty"`
+	// NoDevices is set if the receiver replaces device nodes.
 	NoDevices bool `json:"no_devices,omitempty"`
 }
 

@@ -185,6 +185,10 @@ func (s *sender) negotiate(ctx context.Context) error {
 		o := &outgoing{Source: source, offer: h.Targets[n], position: n}
 		o.capture = capture{driver: s.drivers[source.Pool.Driver], pool: source.Pool, from: source.Volume}
 		s.sources = append(s.sources, o)
+		if !o.Compares {
+			return api.Errorf(api.VersionTooOld, "The target server runs a release that cannot verify the copy of %s", o.Name).
+				WithHint("upgrade that server, or use incus export and incus import")
+		}
 		if o.Block != o.Volume.isBlock() {
 			return api.Errorf(api.ConfigInvalid, "%s cannot be copied between a block volume and a file system volume", o.Name)
 		}

@@ -21,9 +21,8 @@ import (
 const (
 	// longPass is the duration of a pass after which another one is worth it, to send what has changed meanwhile.
 	longPass = 5 * time.Second
-	// maxPasses bounds the passes before the freeze. A receiver of release 0.3.0 accepts only maxLegacyPasses; see
-	// requestsPerState.
-	maxPasses, maxLegacyPasses = 4, 2
+	// maxPasses bounds the passes before the freeze. A receiver limits them too; see requestsPerState.
+	maxPasses = 4
 	// spoolStep is the number of bytes after which a spool examines its disk again.
 	spoolStep = 1 << 20
 	// maxDirectFreeze is how long a freeze may continue once it waits for the receiver, because a spool has found no room.
@@ -39,11 +38,7 @@ func (s *sender) precopyAll(ctx context.Context) error {
 	if err := s.each(s.precopy)(ctx); err != nil || !s.spools() {
 		return err
 	}
-	passes := maxPasses
-	if !s.sources[0].Compares {
-		passes = maxLegacyPasses
-	}
-	for took := time.Since(begun); took > longPass && passes > 1; passes-- {
+	for took, passes := time.Since(begun), maxPasses; took > longPass && passes > 1; passes-- {
 		previous, begun := took, time.Now()
 		if err := s.each(s.catchUp)(ctx); err != nil {
 			return err

@@ -17,8 +17,6 @@ import (
 // A Verification makes the rounds of a transfer compare each state with its source before the receiver commits it. A difference
 // fails the round with api.CopyDiffers. The Verification remembers what was equal, so that a later round reads only what has
 // changed. It serves one round at a time.
-//
-// A receiver of release 0.3.0 or earlier cannot compare; see Round.Verified.
 type Verification struct {
 	// Existing also compares the snapshots that the receiver already has. Without it, a round that adds snapshots to those is not
 	// verified, because that would read whole volumes for the sake of small increments.
@@ -85,6 +83,15 @@ func (v *Verification) WasEqual(p Pool, volume Volume, snapshot string) bool {
 	return verified.complete
 }
 
+// SetEqual records the result of a comparison for WasEqual.
+func (v *Verification) SetEqual(s Source, snapshot string, equal bool) {
+	if snapshot != "" {
+		v.of(s).snapshots[snapshot] = equal
+	} else {
+		v.of(s).complete = equal
+	}
+}
+
 // Repairable reports whether another round may repair the differences: no volume has differed although it was sent in full.
 func (v *Verification) Repairable() bool { return !v.recurring }
 
@@ -116,7 +123,7 @@ func (v *Verification) record(difference *api.Error) {
 // planVerification decides whether a round verifies a source.
 func (s *sender) planVerification(o *outgoing) {
 	incremental := len(o.Present) > 0 && len(o.Wanted) > 0
-	if s.Verify == nil || !o.Compares || incremental && !s.Verify.Existing && !s.Verify.Increments {
+	if s.Verify == nil || incremental && !s.Verify.Existing && !s.Verify.Increments {
 		s.round.Verified = false
 		return
 	}
@@ -319,15 +326,12 @@ func explainComparison(err error) error {
 
 // recordComparison records the result of a comparison, and returns its differences as an error.
 func (s *sender) recordComparison(o *outgoing, state stateRef, result compare.Result) error {
-	equal, verified := len(result.Differences) == 0, o.verified
-	if state.Snapshot != "" {
-		verified.snapshots[state.Snapshot] = equal
-	}
-	if state == (stateRef{}) {
-		verified.complete = equal
+	equal := len(result.Differences) == 0
+	if state.Snapshot != "" || state == (stateRef{}) {
+		s.Verify.SetEqual(o.Source, state.Snapshot, equal)
 	}
 	if equal {
-		verified.baseline = state
+		o.verified.baseline = state
 		return nil
 	}
 	if state.Snapshot == "" {

@@ -18,6 +18,7 @@ import (
 	"incusd/api"
 	"incusd/internal/host/archive"
 	"incusd/internal/host/storage/compare"
+	"incusd/internal/host/storage/link"
 )
 
 // The planted faults keep the modification time, as a faulty receiver would.
@@ -116,6 +117,28 @@ func TestConformanceVerifiedMoveFindsAPlantedFault(t *testing.T) {
 		}
 		requireContent(t, m, b, v, describe(t, m, a, v))
 	})
+}
+
+func TestReceiverThatCannotCompareIsRefused(t *testing.T) {
+	t.Parallel()
+	m, _ := newTestManager(t)
+	ctx, p, v := t.Context(), createPool(t, m, smallPool("dir")), ContainerVolume("1")
+	must(t, m.CreateVolume(ctx, p, v, emptyRootfs))
+	a, b := net.Pipe()
+	received := make(chan error)
+	go func() {
+		received <- link.Run(ctx, b, func(_ context.Context, c *link.Conn) error {
+			if err := c.Send(hello{Version: protocolVersion, Targets: []offer{{}}}); err != nil {
+				return err
+			}
+			return c.Receive(new(request))
+		})
+	}()
+	_, err := m.Send(ctx, a, Outgoing{Sources: []Source{{Pool: p, Volume: v, Name: "c"}}})
+	requireError(t, err, api.VersionTooOld, "cannot verify the copy of c")
+	if err := <-received; err == nil {
+		t.Error("the receiver got a request")
+	}
 }
 
 func TestMoveBetweenClustersVerifiesTheSnapshotsAndThenItsRefresh(t *testing.T) {

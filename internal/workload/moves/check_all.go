@@ -41,7 +41,7 @@ func (s *Service) CheckAll(ctx context.Context, begins []state.MoveBegin) map[st
 		}
 		for _, begin := range batch {
 			v := Verdict{Err: err}
-			if ctx.Err() == nil && !errors.Is(err, api.MemberOffline) { // an older member lacks the call, or its body is too large
+			if ctx.Err() == nil && !errors.Is(err, api.MemberOffline) { // the body of the batch may be too large
 				v.Needed, v.Err = s.Check(ctx, begin)
 			}
 			verdicts[begin.Subject] = v

@@ -37,12 +37,6 @@ func (g *roundGate) open() {
 	}
 }
 
-// interrupt ends a round or a verification that has begun before the move. Such a round may be waiting for the instance's lock.
-func (g *roundGate) interrupt(ctx context.Context) error {
-	defer g.open()
-	return g.pause(ctx)
-}
-
 // prepareRounds lets the rounds of replication continue beside the transfer of a move. If both go to the same member, a round
 // first sends what the replica lacks, so that the two never write the same snapshot.
 func (s *Service) prepareRounds(ctx context.Context, m *state.Move, gate *roundGate, progress func(string)) error {

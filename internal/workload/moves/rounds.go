@@ -127,12 +127,8 @@ func (s *Service) send(ctx context.Context, m *state.Move, r round, verify *stor
 			return 0, api.Errorf(api.NotFound, "The data of the snapshot %q is missing", snap.Name).WithHint("delete that snapshot, and repeat the move")
 		}
 	}
-	switch {
-	case r.Precopy:
-	case result.Verified:
+	if !r.Precopy {
 		err = s.checkComplete(m, verify)
-	default:
-		s.cfg.Log.Warn("a move is not verified, because its target runs an older version", "id", m.ID, "member", view.MemberName(m.Target))
 	}
 	return max(result.Bytes, result.Compared), err
 }

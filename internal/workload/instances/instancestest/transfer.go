@@ -29,9 +29,26 @@ func (m *Host) Send(ctx context.Context, conn io.ReadWriteCloser, out storage.Ou
 		if err != nil {
 			return err
 		}
-		return c.Receive(&round)
+		if err := c.Receive(&round); err != nil {
+			return err
+		}
+		markEqual(out, volumes)
+		return nil
 	})
 	return round, err
+}
+
+// markEqual records in the Verification of a round that the copies of the sent states are equal.
+func markEqual(out storage.Outgoing, volumes []sentVolume) {
+	if out.Verify == nil {
+		return
+	}
+	for n, source := range out.Sources {
+		out.Verify.SetEqual(source, "", !out.Checkpoint)
+		for id := range volumes[n].Snapshots {
+			out.Verify.SetEqual(source, id, true)
+		}
+	}
 }
 
 func (m *Host) capture(ctx context.Context, out storage.Outgoing) (volumes []sentVolume, err error) {
