@@ -113,8 +113,7 @@ type JoinEntity struct {
 	Type string `json:"type"`
 	// Config has the cluster-wide keys.
 	Config ConfigMap `json:"config"`
-	// Mark is the ID of the member that the server replaces; "" if it replaces none. Disks with the pool are marked
-	// with this ID.
+	// Mark is not used. Former has the markers of the pool.
 	Mark string `json:"mark,omitempty"`
 	// Former describes the pool on the members that had the server's name, newest first.
 	Former []FormerPool `json:"former,omitempty"`

@@ -54,9 +54,7 @@ func (b *Builder) Check(ctx context.Context, report *api.JoinReport, req api.Clu
 	if report.Witness {
 		return misplacedOnWitness(req.MemberConfig)
 	}
-	// A member with command version 2 shows a replacement only by the pools' marks.
-	replacement := report.Replacement || slices.ContainsFunc(report.Entities, func(e api.JoinEntity) bool { return e.Mark != "" })
-	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, replacement, kept))
+	return b.applier.machine.CheckJoin(ctx, report.Entities, joinOptions(req, report.Replacement, kept))
 }
 
 // Make creates the entities in view for the joining database; see Machine.CreateForJoin.

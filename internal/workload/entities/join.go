@@ -67,7 +67,7 @@ func (m *Machine) CheckJoin(ctx context.Context, rows []api.JoinEntity, opt Join
 // checkJoining is CheckJoin for one entity. existing holds this server's records, and held the resources of the
 // entities that the join creates.
 func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Resource, held map[string]bool, j joining) error {
-	if err := m.checkTunnel(ctx, j); err != nil {
+	if err := m.cfg.Tunnels.CheckJoin(ctx, j.entity, j.opt.Address, j.own["overlay.address"]); err != nil {
 		return err
 	}
 	if own, isKept := j.kept(); isKept {
@@ -85,11 +85,6 @@ func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Resour
 		return nil // the rest can only be checked when those are there, or this one is gone
 	}
 	return m.check(ctx, j.goal)
-}
-
-// checkTunnel rejects a join that would leave this server off an overlay.
-func (m *Machine) checkTunnel(ctx context.Context, j joining) error {
-	return m.cfg.Tunnels.CheckJoin(ctx, j.entity, j.opt.Address, j.own["overlay.address"])
 }
 
 // A joining is a cluster entity whose part a joining server must create.
@@ -185,9 +180,6 @@ func (m *Machine) createAllForJoin(ctx context.Context, owner string, view *raft
 	for _, entity := range JoinEntities(view, opt.Name, replaced) {
 		row, _ := view.Entity(entity.ID)
 		j, err := newJoining(goalOf(row, state.EntityMember{}, owner), entity, opt)
-		if err == nil { // an older member omits the tunnels from its preflight report
-			err = m.checkTunnel(ctx, j)
-		}
 		if err != nil {
 			return nil, j.named(err)
 		}

@@ -89,11 +89,7 @@ func (m *Machine) findFormer(ctx context.Context, j joining) (goal, bool, error)
 	if j.wipes() && !j.opt.Replacement {
 		return goal{}, false, nil
 	}
-	former := j.entity.Former
-	if len(former) == 0 && j.entity.Mark != "" { // from a member with command version 2
-		former = []api.FormerPool{{Mark: j.entity.Mark}}
-	}
-	return m.findAmong(ctx, j, former)
+	return m.findAmong(ctx, j, j.entity.Former)
 }
 
 // findUnrecorded is findFormer for a predecessor that the cluster has no record of.

@@ -327,9 +327,7 @@ func JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity 
 	for _, e := range joinable(view) {
 		config := maps.Clone(e.Config)
 		maps.DeleteFunc(config, func(key, _ string) bool { return strings.HasPrefix(key, "user.") }) // nothing is created of them
-		entity := api.JoinEntity{
-			ID: e.ID, Kind: e.Kind, Project: e.Project, Name: e.Name, Type: e.Type, Config: config, Mark: markOf(e, replaced),
-		}
+		entity := api.JoinEntity{ID: e.ID, Kind: e.Kind, Project: e.Project, Name: e.Name, Type: e.Type, Config: config}
 		if e.Kind == state.EntityPool {
 			entity.Former, entity.Contents = view.FormerPools(e, name, replaced), contents[e.Name]
 		}
@@ -337,14 +335,6 @@ func JoinEntities(view *raftstore.View, name, replaced string) []api.JoinEntity 
 		out = append(out, entity)
 	}
 	return out
-}
-
-// markOf returns the ID with which the disks of a replaced member mark a pool. It is empty if no member is replaced.
-func markOf(e *state.Entity, replaced string) string {
-	if replaced == "" || e.Kind != state.EntityPool {
-		return ""
-	}
-	return cmp.Or(e.Members[replaced].Mark, replaced)
 }
 
 // joinable returns the entities that a joining server must create its part of.

@@ -1,6 +1,7 @@
 package entities
 
 import (
+	"cmp"
 	"context"
 
 	"incusd/api"
@@ -52,8 +53,8 @@ func (m *Machine) remount(ctx context.Context, n localstore.Resource, row *state
 func (m *Machine) unrecordedOwner(ctx context.Context, pool storage.Pool, row *state.Entity) string {
 	owner := m.cfg.PoolOwner(ctx, pool)
 	if row != nil {
-		for member := range row.Members {
-			if markOf(row, member) == owner {
+		for member, part := range row.Members {
+			if cmp.Or(part.Mark, member) == owner {
 				return ""
 			}
 		}

@@ -18,7 +18,6 @@ import (
 var HeardEndpoint = peer.Get[[]string](guard.RenewEndpoint.Path)
 
 // The parameter Within of HeardEndpoint is a duration for Heard, or SinceBoot for Seen.
-// Members before command version 4 ignore it, and answer as for the default timeout.
 const (
 	Within    = "within"
 	SinceBoot = "boot"

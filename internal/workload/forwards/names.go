@@ -14,7 +14,7 @@ import (
 )
 
 // A resolver replaces the instance names among the targets of a request with addresses. Only addresses are stored, so Incus's
-// clients and older members never see a name.
+// clients never see a name.
 type resolver struct {
 	view    *raftstore.View
 	ref     Ref
