@@ -121,6 +121,8 @@ type ClusterMember struct {
 	Status       string `json:"status" yaml:"status"`
 	Message      string `json:"message" yaml:"message"`
 	Architecture string `json:"architecture" yaml:"architecture"`
+	// Silent is true if the member is online, but has stopped answering the leader. Incus does not have this field.
+	Silent bool `json:"silent,omitempty" yaml:"silent,omitempty"`
 }
 
 // Roles of a member on the wire.

@@ -25,4 +25,6 @@ type Operation struct {
 	Err       string              `json:"err" yaml:"err"`
 	// Location is the name of the member that runs the operation, or "none".
 	Location string `json:"location" yaml:"location"`
+	// Action is InstanceStatePut.Action if the operation changes the state of instances. Incus does not have this field.
+	Action string `json:"action,omitempty" yaml:"action,omitempty"`
 }

@@ -68,9 +68,8 @@ func (s *Server) instancesPut(c *call, view *raftstore.View, project string) (re
 		}
 	}
 	about := map[string][]string{"instances": urls}
-	return begun(s.cfg.Operations.RunIn(project, stateActions[post.State.Action], about, false, func(ctx context.Context, _ *operations.Op) error {
-		return runAll(ctx, changes)
-	}))
+	run := func(ctx context.Context, _ *operations.Op) error { return runAll(ctx, changes) }
+	return begun(s.cfg.Operations.RunStateChange(project, post.State.Action, about, false, run))
 }
 
 // runAll runs changes in parallel. Each returns a line for each instance that has failed.

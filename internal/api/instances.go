@@ -233,11 +233,6 @@ func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (
 	return s.runTask("Deleting instance", task, i)
 }
 
-// stateActions are the descriptions of the operations that change an instance's state.
-var stateActions = map[string]string{
-	"start": "Starting instance", "stop": "Stopping instance", "restart": "Restarting instance", "freeze": "Freezing instance", "unfreeze": "Unfreezing instance",
-}
-
 // instanceStatePut starts, stops, restarts, freezes or unfreezes an instance: PUT /1.0/instances/NAME/state.
 func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instance, put api.InstanceStatePut) (reply, error) {
 	if err := permitAction(view.View, i, put, c.caller.requestor()); err != nil {
@@ -247,10 +242,11 @@ func (s *Server) instanceStatePut(c *call, view *raftstore.View, i *state.Instan
 	if err != nil {
 		return reply{}, err
 	}
+	op, err := s.cfg.Operations.RunStateChange(i.Project, put.Action, instanceResources([]*state.Instance{i}), put.ForMove, reporting(task))
 	if put.ForMove {
-		return s.runTransfer(c, stateActions[put.Action], task, i)
+		return c.begunByCaller(op, err)
 	}
-	return s.runTask(stateActions[put.Action], task, i)
+	return begun(op, err)
 }
 
 // instanceSignalPost signals the program or the init of an instance: POST /1.0/instances/NAME/signal.

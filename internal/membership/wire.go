@@ -42,6 +42,7 @@ func Members(view *raftstore.View, now time.Time) []api.ClusterMember {
 // Member returns m, a member of view, in API form.
 func Member(view *raftstore.View, m *state.Member, now time.Time) api.ClusterMember {
 	status, message := liveness(view, m, now)
+	_, silent := view.Silent[m.ID]
 	return api.ClusterMember{
 		ClusterMemberPut: writable(view, m),
 		ServerName:       m.Name,
@@ -50,6 +51,7 @@ func Member(view *raftstore.View, m *state.Member, now time.Time) api.ClusterMem
 		Status:           status,
 		Message:          message,
 		Architecture:     m.Architecture,
+		Silent:           silent && status == StatusOnline && view.Stale == nil,
 	}
 }
 

@@ -100,6 +100,9 @@ func TestMemberThatDoesNotAnswerSaysSo(t *testing.T) {
 	if want := "No answer since 2026-11-22 11:59:57 +0000"; m.Status != StatusOnline || m.Message != want || !Online(view, b.member(2)) {
 		t.Errorf("it is %s, %q, expected %q", m.Status, m.Message, want)
 	}
+	if other := Members(view, now)[0]; !m.Silent || other.Silent {
+		t.Errorf("it is silent: %t, and the other member: %t", m.Silent, other.Silent)
+	}
 	view.Stale = &raftstore.Stale{Reason: api.NoQuorum, Silent: map[string]bool{"id-2": true}}
 	if Online(view, b.member(2)) || !Online(view, b.member(1)) {
 		t.Error("without a quorum, online is who answers")

@@ -70,6 +70,7 @@ type Op struct {
 	id          string
 	project     string // empty if it belongs to the cluster
 	description string
+	action      string // see RunStateChange
 	resources   map[string][]string
 	class       string
 	mayCancel   bool
@@ -101,6 +102,20 @@ func (r *Registry) Run(description string, resources map[string][]string, mayCan
 // RunIn is Run for an operation on what is in a project. Clients that may use the project can see it.
 func (r *Registry) RunIn(project, description string, resources map[string][]string, mayCancel bool, run func(ctx context.Context, op *Op) error) (*Op, error) {
 	return r.start(&Op{class: api.OperationClassTask, project: project, description: description, resources: resources, mayCancel: mayCancel}, run)
+}
+
+// stateChanges has the descriptions of the operations that change the state of instances, by action.
+var stateChanges = map[string]string{
+	"start": "Starting instance", "stop": "Stopping instance", "restart": "Restarting instance",
+	"freeze": "Freezing instance", "unfreeze": "Unfreezing instance",
+}
+
+// RunStateChange is RunIn for an action of api.InstanceStatePut, which the operation shows.
+func (r *Registry) RunStateChange(project, action string, resources map[string][]string, mayCancel bool,
+	run func(ctx context.Context, op *Op) error) (*Op, error) {
+	op := &Op{class: api.OperationClassTask, project: project, action: action, resources: resources, mayCancel: mayCancel}
+	op.description = stateChanges[action]
+	return r.start(op, run)
 }
 
 // RunConnected is RunIn for an operation to whose streams clients connect. metadata says how. The operation can be
@@ -420,7 +435,7 @@ func (o *Op) snapshot() api.Operation {
 		text = o.err.Error()
 	}
 	return api.Operation{
-		ID: o.id, Class: o.class, Description: o.description,
+		ID: o.id, Class: o.class, Description: o.description, Action: o.action,
 		CreatedAt: o.created, UpdatedAt: o.updated, Status: o.status.String(), StatusCode: o.status,
 		Resources: resources, Metadata: metadata, MayCancel: o.mayCancel, Err: text, Location: o.registry.location(),
 	}

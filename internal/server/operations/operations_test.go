@@ -205,3 +205,16 @@ func TestShutdownCancelsWhenItsTimeIsUp(t *testing.T) {
 		}
 	})
 }
+
+func TestStateChangeShowsItsAction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rec := &recorder{}
+		if _, err := newRegistry(rec).RunStateChange("web", "stop", nil, false, func(context.Context, *Op) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if got := rec.ops[0]; got.Action != "stop" || got.Description != "Stopping instance" {
+			t.Errorf("got %+v", got)
+		}
+	})
+}

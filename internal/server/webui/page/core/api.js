@@ -12,11 +12,13 @@ export class APIError extends Error {
    * @param {string} message
    * @param {number} status
    * @param {string} hint the next step
+   * @param {string} [reason] the server's reason code
    */
-  constructor(message, status, hint) {
+  constructor(message, status, hint, reason) {
     super(message);
     this.status = status;
     this.hint = hint;
+    this.reason = reason;
   }
 }
 
@@ -92,7 +94,7 @@ async function send(method, url, body, headers, timeout = method === "GET" ? rea
 function refusal(text, status) {
   try {
     const envelope = JSON.parse(text);
-    return new APIError(envelope.error, envelope.error_code, envelope.metadata?.hint ?? "");
+    return new APIError(envelope.error, envelope.error_code, envelope.metadata?.hint ?? "", envelope.metadata?.reason);
   } catch {
     return new APIError(text.slice(0, 300), status, ""); // a proxy has answered
   }

@@ -136,7 +136,7 @@ export const targets = () => cluster.value.members.filter((m) => memberStatus(m)
  * memberStatus tells a silent member from a responsive one. The API calls both online until the offline threshold.
  * @param {Member} m
  */
-export const memberStatus = (m) => (m.status === "Online" && m.message.startsWith("No answer") ? "No response" : m.status);
+export const memberStatus = (m) => (m.silent ? "No response" : m.status);
 
 /** @param {Member} m */
 export const isDown = (m) => ["Offline", "No response"].includes(memberStatus(m));

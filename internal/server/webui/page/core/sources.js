@@ -104,7 +104,7 @@ export const memberOffline = (name) => ({
   load: () =>
     get(path`/1.0/cluster/members/${name}/state`).then(
       () => false,
-      (error) => asAPIError(error).message.endsWith(" is offline"),
+      (error) => asAPIError(error).reason === "member_offline",
     ),
 });
 

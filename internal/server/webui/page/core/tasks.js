@@ -33,7 +33,7 @@ export const containersOf = (op) => (op.resources?.instances ?? []).map(containe
  * @param {Operation} op
  */
 export function shutdownOf(op) {
-  const containers = op.status_code < 200 && /^(Stopping|Restarting) instance$/.test(op.description) ? containersOf(op) : [];
+  const containers = op.status_code < 200 && (op.action === "stop" || op.action === "restart") ? containersOf(op) : [];
   return containers.length === 1 ? containers[0] : undefined;
 }
 

@@ -7,7 +7,7 @@
  *   environment: {server_name: string, server_clustered: boolean}}} Server
  * @typedef {{name: string, description: string, type: string, fingerprint: string, restricted: boolean, projects: string[]}} Client
  * @typedef {{server_name: string, url: string, status: string, message: string, roles: string[], architecture: string,
- *   failure_domain: string, groups: string[], description: string}} Member
+ *   failure_domain: string, groups: string[], description: string, silent?: boolean}} Member
  * @typedef {{sysinfo: {load_averages: number[], uptime: number},
  *   storage_pools: Record<string, {space: {used?: number, total: number}}>}} MemberState
  * @typedef {{project?: string, name: string, pool?: string}} DataItem
@@ -50,7 +50,7 @@
  * @typedef {{id: string, time: string, user: string, action: string, object: string, project?: string, detail?: string, keys?: string[],
  *   more_keys?: number, member: string, result: string, reason?: string}} AuditEntry
  * @typedef {{id: string, class: string, description: string, created_at: string, status: string, status_code: number, err: string,
- *   may_cancel: boolean, location: string, resources: Record<string, string[]> | null,
+ *   may_cancel: boolean, location: string, action?: string, resources: Record<string, string[]> | null,
  *   metadata: Record<string, unknown> | null}} Operation
  */
 

@@ -24,7 +24,7 @@ export const containerLink = (c, ...tab) => link(containerPage(c, ...tab), quali
 /** @param {Item} item */
 export function statusOf({ container, usage, shutdown }) {
   if (container.status === "Error") return "Unknown"; // its member is not responding, or its runtime is broken
-  if (shutdown && isActive(container)) return shutdown.description.startsWith("Stopping") ? "Stopping" : "Restarting";
+  if (shutdown && isActive(container)) return shutdown.action === "stop" ? "Stopping" : "Restarting";
   if (crashCode(container)) return `Exited (${crashCode(container)})`;
   const health = usage?.state.health?.status;
   if (health && health !== "healthy") return health;
