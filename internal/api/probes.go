@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 )
 
 // These are the paths that load balancers ask. They need no certificate, and their answer is one word.
@@ -19,7 +20,7 @@ const writableFor = 250 * time.Millisecond
 
 // writable is the last verdict on whether this member can make changes.
 type writable struct {
-	lock   chan struct{} // has a value while somebody uses the other fields
+	lock   lock.Mutex // guards the other fields
 	at     time.Time
 	reason api.Reason
 }
@@ -36,8 +37,7 @@ func (s *Server) whyNotWritable() api.Reason {
 		return api.ShuttingDown
 	}
 	last := &s.writable
-	last.lock <- struct{}{}
-	defer func() { <-last.lock }()
+	defer last.lock.Lock("")()
 	if time.Since(last.at) >= writableFor {
 		err := s.cfg.Store.Writable(s.closing) // a caller who leaves must not spoil the verdict
 		last.at, last.reason = time.Now(), reasonOf(err)

@@ -66,7 +66,6 @@ func New(cfg Config) *Server {
 	return &Server{
 		cfg:      cfg,
 		limits:   newLimits(),
-		writable: writable{lock: make(chan struct{}, 1)},
 		bodyTime: callTimeout,
 		readTime: answerTimeout,
 		refusals: rate.Sometimes{First: 20, Interval: 10 * time.Second},

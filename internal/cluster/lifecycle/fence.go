@@ -130,16 +130,17 @@ func (l *Lifecycle) adoptRecovered(old *raftstore.Store, view *state.View) error
 
 // requestReadmission asks the recovered cluster to lift the fence, unless this server was reset meanwhile.
 func (l *Lifecycle) requestReadmission(store *raftstore.Store, at localstore.Readmission) (again bool) {
-	if l.resetting.acquire(l.ctx) != nil {
+	unlock, err := l.resetting.LockContext(l.ctx, "")
+	if err != nil {
 		return false
 	}
-	defer l.resetting.release()
+	defer unlock()
 	if l.current.Store() != store {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(l.ctx, readmitTimeout)
 	defer cancel()
-	err := store.Readmit(ctx, state.MemberReadmit{ID: store.ID(), Incarnation: at.Incarnation, Recovery: at.Recovery, Index: at.Index, Term: at.Term})
+	err = store.Readmit(ctx, state.MemberReadmit{ID: store.ID(), Incarnation: at.Incarnation, Recovery: at.Recovery, Index: at.Index, Term: at.Term})
 	switch {
 	case errors.Is(err, api.MemberFenced), errors.Is(err, api.MemberRemoved):
 		reason := api.AsError(err)

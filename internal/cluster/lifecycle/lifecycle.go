@@ -7,6 +7,7 @@ import (
 	"net"
 	"sync"
 
+	"incusd/internal/base/lock"
 	"incusd/internal/cluster/identity"
 	"incusd/internal/cluster/join"
 	"incusd/internal/cluster/merge"
@@ -89,7 +90,7 @@ type Lifecycle struct {
 	started chan struct{}
 	// resetting is held during a reset, and during a readmission: a recovered cluster must not count a member that has
 	// just been emptied.
-	resetting lock
+	resetting lock.Mutex
 	// tasks carries the functions of runTask to watchRemoval.
 	tasks chan func()
 	// fenced wakes watchFencing.
@@ -100,7 +101,7 @@ type Lifecycle struct {
 func New(ctx context.Context, cfg Config) *Lifecycle {
 	l := &Lifecycle{
 		cfg: cfg, ctx: ctx, current: cfg.Current, local: cfg.Local, log: cfg.Log,
-		started: make(chan struct{}), resetting: make(lock, 1), tasks: make(chan func()), fenced: controller.NewSignal(),
+		started: make(chan struct{}), tasks: make(chan func()), fenced: controller.NewSignal(),
 	}
 	l.joiner = join.New(join.Config{
 		Records:      cfg.Local,
@@ -156,17 +157,3 @@ func (l *Lifecycle) passFailpoint(point string) {
 		l.log.Debug("ignoring a failpoint after the commit", "point", point, "err", err)
 	}
 }
-
-// A lock is a mutex whose acquisition can be canceled. Its capacity must be 1.
-type lock chan struct{}
-
-func (k lock) acquire(ctx context.Context) error {
-	select {
-	case k <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (k lock) release() { <-k }

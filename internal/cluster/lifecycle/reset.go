@@ -123,10 +123,11 @@ func checkReset(ctx context.Context, store *raftstore.Store, force bool) error {
 // the commit. The server keeps its key and its local configuration. The old database's pools and networks follow the fates
 // that check has recorded, in the background.
 func (l *Lifecycle) reset(old *raftstore.Store, check func() error) error {
-	if err := l.resetting.acquire(l.ctx); err != nil {
+	unlock, err := l.resetting.LockContext(l.ctx, "")
+	if err != nil {
 		return api.ShuttingDown
 	}
-	defer l.resetting.release()
+	defer unlock()
 	unblock, err := l.BlockJoins()
 	if err != nil {
 		return err
@@ -181,10 +182,11 @@ func (l *Lifecycle) awaitReset(ctx context.Context) {
 	defer cancel()
 	for {
 		swapped := l.current.nextSwap()
-		if l.resetting.acquire(ctx) != nil {
+		unlock, err := l.resetting.LockContext(ctx, "")
+		if err != nil {
 			return
 		}
-		l.resetting.release()
+		unlock()
 		if !leftGracefully(l.current.Store()) {
 			return
 		}

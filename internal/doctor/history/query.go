@@ -40,12 +40,11 @@ func (r *Recorder) Read(ctx context.Context, q Query) (Part, error) {
 	if _, ok := rings[q.Period]; !ok {
 		return nil, api.Errorf(api.BadRequest, "Invalid period %q", q.Period).WithHint("use hour, day or week")
 	}
-	select {
-	case r.busy <- struct{}{}:
-		defer r.unlock()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	unlock, err := r.busy.LockContext(ctx, "")
+	if err != nil {
+		return nil, err
 	}
+	defer unlock()
 	ring, first := q.steps()
 	part, err := ring.read(r.path(q.Subject), first)
 	if err != nil {

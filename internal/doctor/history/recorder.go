@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"incusd/internal/base/durable"
+	"incusd/internal/base/lock"
 	"incusd/internal/base/wait"
 	"incusd/internal/host/hardware"
 )
@@ -51,8 +52,8 @@ type sample struct {
 type Recorder struct {
 	cfg Config
 
-	// busy locks pending and the files. It is a channel, so that readers can give up on a hung disk.
-	busy    chan struct{}
+	// busy locks pending and the files. Readers can give up on a hung disk.
+	busy    lock.Mutex
 	pending map[string][]sample
 
 	// The remaining fields belong to the caller of Round.
@@ -65,11 +66,8 @@ type Recorder struct {
 
 // New returns a Recorder. It does not access the disk.
 func New(cfg Config) *Recorder {
-	return &Recorder{cfg: cfg, busy: make(chan struct{}, 1), pending: map[string][]sample{}}
+	return &Recorder{cfg: cfg, pending: map[string][]sample{}}
 }
-
-func (r *Recorder) lock()   { r.busy <- struct{}{} }
-func (r *Recorder) unlock() { <-r.busy }
 
 func (r *Recorder) path(id string) string {
 	return filepath.Join(r.cfg.Dir, url.PathEscape(id)+extension)
@@ -107,8 +105,7 @@ func (r *Recorder) sample() {
 	now, monotonic := r.cfg.Now(), time.Now()
 	measured := r.cfg.Measure()
 	current := make(map[string]*hardware.Counters, len(measured))
-	r.lock()
-	defer r.unlock()
+	defer r.busy.Lock("")()
 	for id, counters := range measured {
 		current[id] = &counters
 		samples := append(r.pending[id], sample{now, pointBetween(r.previous[id], counters, monotonic.Sub(r.previousAt))})
@@ -126,8 +123,7 @@ func (r *Recorder) flush() {
 }
 
 func (r *Recorder) writePending() (failure error) {
-	r.lock()
-	defer r.unlock()
+	defer r.busy.Lock("")()
 	maps.DeleteFunc(r.pending, func(id string, _ []sample) bool { return r.cfg.IsGone(id) })
 	if err := r.prepareDir(); err != nil {
 		return err
