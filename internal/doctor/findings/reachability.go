@@ -96,13 +96,6 @@ func (d *diagnosis) unresponsive() {
 }
 
 func (d *diagnosis) refuses(m Member, callers []string, detail string) {
-	if i := slices.IndexFunc(callers, d.hasInvalidCertificate); i >= 0 {
-		d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
-			fmt.Sprintf("%s responds, but rejects %s as a member because the certificate of %s is expired or not yet valid: %s", m.Name,
-				list(callers), callers[i], detail),
-			fmt.Sprintf("upgrade %s, which then verifies only the key; see below for the certificate of %s", m.Name, callers[i]))
-		return
-	}
 	next := fmt.Sprintf("run incus cluster doctor on %s and on %s: one of them has missed a change of the members, "+
 		"such as a join, a removal or a recovery", m.Name, callers[0])
 	if d.hasQuorum() { // the callers are members, so m is the one with the outdated list
@@ -111,14 +104,6 @@ func (d *diagnosis) refuses(m Member, callers []string, detail string) {
 	}
 	d.add(api.SeverityError, MemberRefuses, append([]string{m.Name}, callers...),
 		fmt.Sprintf("%s responds, but rejects %s as a member: %s", m.Name, list(callers), detail), next)
-}
-
-// hasInvalidCertificate reports whether the member of that name says that its own certificate is not valid at present.
-func (d *diagnosis) hasInvalidCertificate(name string) bool {
-	m, ok := d.member(name)
-	return ok && m.Report != nil && slices.ContainsFunc(m.Report.Certificates, func(c api.MemberCertificate) bool {
-		return c.Kind == api.ServerCertificate && (d.Now.Before(c.NotBefore) || d.Now.After(c.NotAfter))
-	})
 }
 
 // offline finds the cause from the errors of all members that tried to reach m.
