@@ -123,6 +123,9 @@ type ClusterMember struct {
 	Architecture string `json:"architecture" yaml:"architecture"`
 	// Silent is true if the member is online, but has stopped answering the leader. Incus does not have this field.
 	Silent bool `json:"silent,omitempty" yaml:"silent,omitempty"`
+	// Offline is true if the leader has declared the member offline, also while Status shows a maintenance. Incus does not have
+	// this field.
+	Offline bool `json:"offline,omitempty" yaml:"-"`
 }
 
 // Roles of a member on the wire.

@@ -19,22 +19,15 @@ const (
 	SubnetCaptures    Detail = "subnet_captures"    // a subnet would take over the route to an address that the host needs
 	RemoteUnreachable Detail = "remote_unreachable" // a copy between servers could not connect to the other server
 	NotForwarded      Detail = "not_forwarded"      // the member that must answer the request does not respond
+	NameUnresolved    Detail = "name_unresolved"    // a server is unreachable because its host name does not resolve to its address
+	LargePacketsLost  Detail = "large_packets_lost" // a server is unreachable because the path drops packets of the full MTU
 )
 
-// legacyDetails recognizes the errors of Incus and of releases before 0.4.0, which send no detail. An empty reason matches all.
-var legacyDetails = map[Detail]struct {
-	reason Reason
-	texts  []string
-}{
-	InstanceBusy:      {Conflict, []string{"Instance is busy"}},
-	AlreadyStopped:    {BadRequest, []string{"The instance is already stopped"}},
-	InstancesFailed:   {"", []string{"The following instances failed to update state:"}},
-	ExitedDuringMove:  {Conflict, []string{"has shut down or rebooted during its move"}},
-	MemberHasData:     {InUse, []string{"Node still has the following"}},
-	MembersUndefined:  {BadRequest, []string{" not pending on any node ", " not defined on nodes: "}},
-	ForwardNotFound:   {NotFound, []string{"Network forward not found"}},
-	SubnetCaptures:    {"", []string{"would take over the route to"}},
-	RemoteUnreachable: {"", []string{"Unable to connect to"}},
+// incusTexts recognizes the errors of Incus, which sends no detail.
+var incusTexts = map[Detail]string{
+	InstancesFailed:   "The following instances failed to update state:",
+	ForwardNotFound:   "Network forward not found",
+	RemoteUnreachable: "Unable to connect to",
 }
 
 func (d Detail) Error() string { return string(d) }
@@ -52,14 +45,6 @@ func (e *Error) Is(target error) bool {
 	if !ok || e.Detail != "" {
 		return ok && e.Detail == detail
 	}
-	legacy := legacyDetails[detail]
-	if legacy.reason != "" && legacy.reason != e.Reason {
-		return false
-	}
-	for _, text := range legacy.texts {
-		if strings.Contains(e.Message, text) {
-			return true
-		}
-	}
-	return false
+	text, known := incusTexts[detail]
+	return known && e.Hint == "" && strings.Contains(e.Message, text) // Incus sends no hint either
 }

@@ -8,26 +8,26 @@ import (
 	"incusd/api"
 )
 
-func TestDetailDecidesAndTextOnlyWithoutOne(t *testing.T) {
-	const text = `Instance is busy running a "stop" operation`
-	busy := api.Errorf(api.Conflict, "reworded").WithDetail(api.InstanceBusy)
+func TestDetailDecidesAndTextOnlyForIncus(t *testing.T) {
+	const text = "Network forward not found"
+	missing := api.Errorf(api.NotFound, "reworded").WithDetail(api.ForwardNotFound)
 	for name, c := range map[string]struct {
 		err  error
 		want bool
 	}{
-		"wrapped":                {fmt.Errorf("start: %w", busy), true},
-		"through an envelope":    {busy.Metadata().ToError(busy.Message, 0), true},
-		"from an older server":   {api.Errorf(api.Conflict, text), true},
-		"with another reason":    {api.Errorf(api.NotFound, text), false},
-		"with another detail":    {api.Errorf(api.Conflict, text).WithDetail(api.ExitedDuringMove), false},
-		"with only the reason":   {api.Errorf(api.Conflict, "The name is taken"), false},
+		"wrapped":                {fmt.Errorf("start: %w", missing), true},
+		"through an envelope":    {missing.Metadata().ToError(missing.Message, 0), true},
+		"from Incus":             {api.Errorf(api.NotFound, text), true},
+		"from incusd":            {api.Errorf(api.NotFound, text).WithHint("check the name"), false},
+		"with another detail":    {api.Errorf(api.NotFound, text).WithDetail(api.ExitedDuringMove), false},
+		"with only the reason":   {api.Errorf(api.NotFound, "Network not found"), false},
 		"not an error of an API": {errors.New(text), false},
 	} {
-		if got := errors.Is(c.err, api.InstanceBusy); got != c.want {
+		if got := errors.Is(c.err, api.ForwardNotFound); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
-	if !errors.Is(busy, api.Conflict) {
+	if !errors.Is(missing, api.NotFound) {
 		t.Error("the detail hides the reason")
 	}
 }

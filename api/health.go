@@ -202,6 +202,8 @@ type PeerReach struct {
 	// Problem classifies the failure, and Detail is its message. Both are empty if the member is reachable.
 	Problem string `json:"problem,omitempty" yaml:"problem,omitempty"`
 	Detail  string `json:"detail,omitempty" yaml:"detail,omitempty"`
+	// Hint is the next step if name resolution is the cause of the failure; empty otherwise.
+	Hint string `json:"hint,omitempty" yaml:"hint,omitempty"`
 	// DroppedMTU is set if the member has answered only in small packets. It is the size of the IP packets that were lost.
 	DroppedMTU int `json:"dropped_mtu,omitempty" yaml:"dropped_mtu,omitempty"`
 }

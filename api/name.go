@@ -1,6 +1,7 @@
 package api
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -57,25 +58,30 @@ func ValidateMemberName(name string) error {
 
 // ValidateInstanceName checks the name of an instance, which is also its host name. It fails with NameInvalid.
 func ValidateInstanceName(name string) error {
-	invalid := func(why string) error {
-		return Errorf(NameInvalid, "Invalid instance name: %s", why).WithHint("choose another name")
+	if err := ValidateHostLabel(name); err != nil {
+		return Errorf(NameInvalid, "Invalid instance name: %v", err).WithHint("choose another name")
 	}
+	return nil
+}
+
+// ValidateHostLabel checks that name can be a host name without a domain. Its error has no Reason.
+func ValidateHostLabel(name string) error {
 	_, notNumber := strconv.Atoi(name)
 	switch {
 	case strings.Contains(name, "/"):
-		return invalid(`The character "/" is reserved for snapshots`)
+		return errors.New(`The character "/" is reserved for snapshots`)
 	case len(name) < 1 || len(name) > 63:
-		return invalid("Name must be 1-63 characters long")
+		return errors.New("Name must be 1-63 characters long")
 	case strings.HasPrefix(name, "-"):
-		return invalid(`Name must not start with "-" character`)
+		return errors.New(`Name must not start with "-" character`)
 	case strings.HasSuffix(name, "-"):
-		return invalid(`Name must not end with "-" character`)
+		return errors.New(`Name must not end with "-" character`)
 	case notNumber == nil:
-		return invalid("Name cannot be a number")
+		return errors.New("Name cannot be a number")
 	}
 	for _, c := range []byte(name) {
 		if !isAlphanumeric(c) && c != '-' {
-			return invalid("Name can only contain alphanumeric and hyphen characters")
+			return errors.New("Name can only contain alphanumeric and hyphen characters")
 		}
 	}
 	return nil

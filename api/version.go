@@ -14,6 +14,9 @@ type ServerBuild struct {
 // APIVersion is the first part of all paths.
 const APIVersion = "1.0"
 
+// ExtensionDiskSetuid is the option security.setuid of disks. A server omits it until all members of its cluster know that option.
+const ExtensionDiskSetuid = "disk_security_setuid"
+
 // Extensions lists the extensions of the protocol that this version supports. A client refuses calls whose extension
 // is missing here. So an extension may be listed only if all its calls give correct answers.
 func Extensions() []string { return slices.Concat(extensions...) }
@@ -110,6 +113,9 @@ var extensions = [][]string{
 	},
 	{ // The keys oci.command, oci.empty_variables and oci.disposable, which Incus does not have.
 		"instance_oci_command",
+	},
+	{ // Disks that deny setuid files, which Incus does not have.
+		ExtensionDiskSetuid,
 	},
 	{ // Health checks, which Incus does not have.
 		"instance_healthcheck",

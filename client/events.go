@@ -143,7 +143,7 @@ func (e *Events) whyEnded(ctx context.Context, err error) error {
 		return api.Errorf(api.Unavailable, "The event stream was interrupted: %v", err)
 	case farewell.Code == websocket.StatusGoingAway:
 		return api.Errorf(api.ShuttingDown, "The server closed the event stream: %s", farewell.Reason)
-	case strings.HasPrefix(farewell.Reason, "too slow"):
+	case farewell.Code == websocket.StatusTryAgainLater:
 		return api.Errorf(api.TooMany, "The server closed the event stream: %s", farewell.Reason)
 	}
 	return api.Errorf(api.NotAuthorized, "The server closed the event stream: %s", farewell.Reason)

@@ -28,7 +28,7 @@ func TestStreamOfEventsEndsWithTheReasonOfTheServer(t *testing.T) {
 	}{
 		{websocket.StatusGoingAway, "Incus is shutting down", api.ShuttingDown, "The server closed the event stream: Incus is shutting down"},
 		{websocket.StatusPolicyViolation, "not authorized any more", api.NotAuthorized, "The server closed the event stream: not authorized any more"},
-		{websocket.StatusPolicyViolation, "too slow: more than 1000 events were queued", api.TooMany, "The server closed the event stream: too slow"},
+		{websocket.StatusTryAgainLater, "too slow: more than 1000 events were queued", api.TooMany, "The server closed the event stream: too slow"},
 		{websocket.StatusNormalClosure, "", api.Unavailable, "The event stream was interrupted: "},
 	} {
 		server.Handle("GET /1.0/events", func(w http.ResponseWriter, r *http.Request) {

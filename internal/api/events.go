@@ -154,6 +154,9 @@ func (s *Server) allowsListener(origin, host string) bool {
 	})
 }
 
+// tooSlow is the reason for closing a stream whose queue is full. The client of release 0.5.0 recognizes its first two words.
+const tooSlow = "too slow: more than 1000 events were queued"
+
 // sendEvents sends events until the listener leaves, is too slow or not trusted any more, or the server closes.
 func (s *Server) sendEvents(ctx context.Context, conn *websocket.Conn, subscription *events.Subscription, listener *caller) error {
 	defer conn.CloseNow()
@@ -178,7 +181,7 @@ func (s *Server) sendEvents(ctx context.Context, conn *websocket.Conn, subscript
 		select {
 		case e, open := <-subscription.C():
 			if !open {
-				return closeGracefully(conn, hangUp, websocket.StatusPolicyViolation, "too slow: more than 1000 events were queued")
+				return closeGracefully(conn, hangUp, websocket.StatusTryAgainLater, tooSlow)
 			}
 			if !listener.mayReceive(e) {
 				continue

@@ -122,8 +122,7 @@ func (s *Server) setRemoteStates(ctx context.Context, c *call, m *state.Member, 
 		return nil
 	}
 	if errors.Is(err, api.InstancesFailed) {
-		lines := strings.TrimPrefix(err.Error(), bulkFailed)
-		return strings.Split(strings.TrimSuffix(lines, "\n"), "\n")
+		return strings.Split(strings.TrimSuffix(err.Error(), "\n"), "\n")[1:] // without the heading
 	}
 	return collect.Map(rows, func(i *state.Instance) string { return failedLine(i, err) })
 }

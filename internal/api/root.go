@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"incusd/api"
@@ -85,7 +86,7 @@ func (s *Server) serverGet(c *call) (reply, error) {
 	}
 	settings := s.cfg.Settings.Effective(view)
 	server := api.Server{
-		ServerUntrusted: trustedServer(),
+		ServerUntrusted: trustedServer(view),
 		AuthUserName:    c.caller.username,
 		AuthUserMethod:  c.caller.protocol,
 		Environment:     s.environment(view, settings, c.param("project")),
@@ -108,9 +109,13 @@ func (s *Server) serverUntrusted() api.ServerUntrusted {
 	return server
 }
 
-func trustedServer() api.ServerUntrusted {
+func trustedServer(view *raftstore.View) api.ServerUntrusted {
+	extensions := api.Extensions()
+	if !view.Has(state.FeatureSetuidOption) {
+		extensions = slices.DeleteFunc(extensions, func(name string) bool { return name == api.ExtensionDiskSetuid })
+	}
 	return api.ServerUntrusted{
-		APIExtensions: api.Extensions(), APIStatus: "stable", APIVersion: api.APIVersion, Auth: "trusted", AuthMethods: []string{"tls"},
+		APIExtensions: extensions, APIStatus: "stable", APIVersion: api.APIVersion, Auth: "trusted", AuthMethods: []string{"tls"},
 	}
 }
 
@@ -119,7 +124,7 @@ func trustedServer() api.ServerUntrusted {
 func (s *Server) serverForJoiner(c *call, view *raftstore.View) (reply, error) {
 	name, clustered := s.name(view)
 	return ok(view, api.Server{
-		ServerUntrusted: trustedServer(),
+		ServerUntrusted: trustedServer(view),
 		AuthUserName:    c.caller.username,
 		AuthUserMethod:  c.caller.protocol,
 		Environment: api.ServerEnvironment{

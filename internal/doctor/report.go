@@ -180,8 +180,8 @@ func (r *Reporter) probe(ctx context.Context, store *raftstore.Store, m *state.M
 	reach.Problem, reach.Detail = findings.Problem(err), err.Error()
 	if stall, ok := errors.AsType[*pathmtu.StallError](err); ok && stall.DropsLarge {
 		reach.DroppedMTU = stall.MTU
-	} else if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != "" {
-		reach.Problem, reach.Detail = api.ReachFailed, cause
+	} else if cause := r.Addresses.Lookup.Explain(ctx, m.Address, err); cause != nil {
+		reach.Problem, reach.Detail, reach.Hint = api.ReachFailed, cause.Message, cause.Hint
 	}
 	return reach
 }

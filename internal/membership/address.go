@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +13,6 @@ import (
 	"incusd/api"
 	"incusd/internal/base/wait"
 	"incusd/internal/raftstore"
-	"incusd/internal/resolve"
 	"incusd/internal/state"
 )
 
@@ -38,23 +38,26 @@ type Neighbours interface {
 // CheckReached asks all other members at the same time whether they reach this one at address. It fails with
 // AddressUnreach, naming the members that do not. Members that do not answer are left out: they may be off.
 func CheckReached(ctx context.Context, n Neighbours, name func(id string) string, address string) error {
-	problems := wait.All(n.Others(), func(id string) string {
+	failures := wait.All(n.Others(), func(id string) error {
 		if answered, err := n.ReachedFrom(ctx, id, address); answered && err != nil {
-			return fmt.Sprintf("%s: %v", name(id), err)
+			return fmt.Errorf("%s: %w", name(id), err)
 		}
-		return ""
+		return nil
 	})
-	problems = slices.DeleteFunc(problems, func(problem string) bool { return problem == "" })
+	var problems []string
+	hint := "open the port in the firewalls between the servers, or use --force if the address will become reachable later"
+	for _, err := range failures {
+		if err != nil {
+			problems = append(problems, err.Error())
+			hint = cmp.Or(api.AsError(err).Hint, hint)
+		}
+	}
 	if len(problems) == 0 {
 		return nil
 	}
 	slices.Sort(problems)
-	all := strings.Join(problems, "; ")
-	hint := "open the port in the firewalls between the servers, or use --force if the address will become reachable later"
-	if strings.Contains(all, resolve.Failure) {
-		hint = resolve.HintFor(all)
-	}
-	return api.Errorf(api.AddressUnreach, "This server is unreachable at %s from: %s", address, all).WithHint("%s", hint)
+	return api.Errorf(api.AddressUnreach, "This server is unreachable at %s from: %s", address, strings.Join(problems, "; ")).
+		WithHint("%s", hint)
 }
 
 // announceStagger is how long announceTo waits for one member before it also contacts the next. A shorter delay makes

@@ -319,13 +319,13 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 	case isLoopback(host) && !isLoopback(source):
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: it is a loopback address", a.address).
 			WithHint("specify the address at which the other hosts reach the joining server (ip address)"))
-	case cause != "":
+	case cause != nil:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from member %s: %s", a.address, view.MemberName(s.env.Store.ID()), cause).
-			WithHint("%s", resolve.HintFor(cause)))
+			WithDetail(cause.Detail).WithHint("%s", cause.Hint))
 	case stalled && stall.DropsLarge:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake: "+
-			"the path from member %s %s of %d bytes", a.address, view.MemberName(s.env.Store.ID()), pathmtu.Failure, stall.MTU).
-			WithHint("on that member, %s", stall.Hint()))
+			"the path from member %s drops packets of the full MTU of %d bytes", a.address, view.MemberName(s.env.Store.ID()), stall.MTU).
+			WithDetail(api.LargePacketsLost).WithHint("on that member, %s", stall.Hint()))
 	case timedOut && connected:
 		a.add(api.Errorf(api.AddressUnreach, "Address %s accepted the connection, but did not finish the TLS handshake within %s", a.address, dialBackTimeout).
 			WithHint("check the address, the load on the joining server and the MTU between the servers; then join again"))

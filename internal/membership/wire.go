@@ -52,6 +52,7 @@ func Member(view *raftstore.View, m *state.Member, now time.Time) api.ClusterMem
 		Message:          message,
 		Architecture:     m.Architecture,
 		Silent:           silent && status == StatusOnline && view.Stale == nil,
+		Offline:          m.Offline,
 	}
 }
 
@@ -158,11 +159,16 @@ func maintenanceStatus(m *state.Member) string {
 
 // staleSince says why, and since when, the view is stale.
 func staleSince(stale *raftstore.Stale) string {
-	text, _, _ := strings.Cut(cmp.Or(stale.Message, stale.Reason.Error()), ";")
-	for _, self := range []string{"This member", "This server"} { // the text is shown in the rows of other members, too
-		if rest, ok := strings.CutPrefix(text, self); ok {
-			text = "The member that answers" + rest
-		}
+	var text string
+	switch stale.Reason { // the text is shown in the rows of other members, so it cannot say "this member"
+	case api.NoQuorum, api.DiskFull:
+		text = stale.Reason.Error()
+	case api.MemberBehind:
+		text = "The member that answers is behind the cluster"
+	case api.MemberRemoved:
+		text = "The member that answers was removed from the cluster"
+	default:
+		text = "The member that answers reports: " + cmp.Or(stale.Message, stale.Reason.Error())
 	}
 	switch {
 	case stale.Since.IsZero():

@@ -22,8 +22,9 @@ type AnnounceArgs struct {
 // AnnounceReply answers a member that has moved.
 type AnnounceReply struct{ Err *api.Error }
 
-// ReachReply says why the caller is not reached at an address. Problem is empty if it is reached.
-type ReachReply struct{ Problem string }
+// ReachReply says why the caller is not reached at an address. Problem is empty if it is reached. Hint is the next
+// step if the cause is known.
+type ReachReply struct{ Problem, Hint string }
 
 // Announce receives the new address of the calling member.
 func (c *calls) Announce(args *AnnounceArgs, reply *AnnounceReply) error {
@@ -48,7 +49,7 @@ func (c *calls) Reach(address *string, reply *ReachReply) error {
 		return err
 	}
 	if err := c.store.ReachAt(c.store.ctx, c.from, *address); err != nil {
-		reply.Problem = err.Error()
+		reply.Problem, reply.Hint = err.Error(), api.AsError(err).Hint
 	}
 	return nil
 }
@@ -73,7 +74,7 @@ func (s *Store) ReachAt(ctx context.Context, id, address string) error {
 	}
 	conn, err := s.dialPeer(ctx, peer, purposeCall, open)
 	if err != nil {
-		return api.Errorf(api.AddressUnreach, "%s", cmp.Or(s.cfg.Lookup.Explain(ctx, address, err), err.Error()))
+		return cmp.Or(s.cfg.Lookup.Explain(ctx, address, err), api.Errorf(api.AddressUnreach, "%v", err))
 	}
 	if m, ok := s.fsm.state.View().Member(id); ok && !overMesh {
 		s.overrides.found(id, m.Address, address)
@@ -89,7 +90,7 @@ func (s *Store) ReachedFrom(ctx context.Context, id, address string) (answered b
 		return false, err
 	}
 	if reply.Problem != "" {
-		return true, api.Errorf(api.AddressUnreach, "%s", reply.Problem)
+		return true, api.Errorf(api.AddressUnreach, "%s", reply.Problem).WithHint("%s", reply.Hint)
 	}
 	return true, nil
 }

@@ -10,32 +10,22 @@ package resolve
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"incusd/api"
 	"incusd/internal/base/collect"
 )
 
-// Failure begins every text of Explain, so that the text can be recognized after it has passed between members.
-const Failure = "name resolution failed"
-
-// Hint is the next step after a Failure.
+// Hint is the next step for a name that does not resolve to its server.
 const Hint = "make the name resolve to its server's address on every member (DNS or /etc/hosts), or use an IP address"
 
-// slowServer is in the text of Explain if the lookup had no result yet. The name may exist.
-const slowServer = "a name server did not answer"
-
-// HintFor returns the next step for a message that contains a text of Explain.
-func HintFor(message string) string {
-	if strings.Contains(message, slowServer) {
-		return "on the host that looked the name up, repair the name servers in /etc/resolv.conf, or add the name to /etc/hosts; then retry"
-	}
-	return Hint
-}
+// slowServerHint is the next step if the lookup had no result yet. The name may exist.
+const slowServerHint = "on the host that looked the name up, repair the name servers in /etc/resolv.conf, or add the name to /etc/hosts; " +
+	"then retry"
 
 // explainTimeout limits the lookup of Explain.
 const explainTimeout = time.Second
@@ -83,23 +73,28 @@ func Remote(addresses []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addresses), netip.Addr.IsLoopback)
 }
 
-// Explain says why name resolution is the cause of a failed connection to another host at address; "" if it is not. err
-// is nil if the wrong server has answered. A nil Func recognizes only unknown names.
-func (f Func) Explain(ctx context.Context, address string, err error) string {
+// Explain says why name resolution is the cause of a failed connection to another host at address; nil if it is not. The
+// result has the detail api.NameUnresolved and a hint. err is nil if the wrong server has answered. A nil Func recognizes only
+// unknown names.
+func (f Func) Explain(ctx context.Context, address string, err error) *api.Error {
 	if unknown, ok := errors.AsType[*net.DNSError](err); ok {
 		if unknown.IsTimeout || errors.Is(unknown, context.Canceled) {
-			return fmt.Sprintf("%s: %q cannot be resolved in time: %s", Failure, unknown.Name, slowServer)
+			return failure(unknown.Name, "cannot be resolved in time: a name server did not answer").WithHint("%s", slowServerHint)
 		}
-		return fmt.Sprintf("%s: %q cannot be resolved", Failure, unknown.Name)
+		return failure(unknown.Name, "cannot be resolved")
 	}
 	name := Name(address)
 	if name == "" || f == nil {
-		return ""
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
 	if found, err := f.Addresses(ctx, name); err == nil && len(Remote(found)) == 0 {
-		return fmt.Sprintf("%s: %q resolves to the loopback address %s", Failure, name, found[0])
+		return failure(name, "resolves to the loopback address "+found[0].String())
 	}
-	return ""
+	return nil
+}
+
+func failure(name, problem string) *api.Error {
+	return api.Errorf(api.AddressUnreach, "name resolution failed: %q %s", name, problem).WithDetail(api.NameUnresolved).WithHint("%s", Hint)
 }

@@ -17,9 +17,8 @@ func TestSlowNameServerIsNotTakenForAnUnknownName(t *testing.T) {
 		{&net.DNSError{Name: "m2", IsNotFound: true}, false},
 	} {
 		cause := Func(nil).Explain(t.Context(), "m2:8443", test.err)
-		hint := HintFor("m2:8443: " + cause)
-		if strings.Contains(cause, "name server did not answer") != test.slow || strings.Contains(hint, "resolv.conf") != test.slow {
-			t.Errorf("%+v: %s; %s", *test.err, cause, hint)
+		if strings.Contains(cause.Message, "name server did not answer") != test.slow || strings.Contains(cause.Hint, "resolv.conf") != test.slow {
+			t.Errorf("%+v: %s; %s", *test.err, cause, cause.Hint)
 		}
 	}
 }

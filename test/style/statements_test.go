@@ -39,9 +39,11 @@ func isErr(n ast.Node) bool {
 	return ok && name.Name == "err"
 }
 
-func TestConditionsHideNoEffects(t *testing.T) {
+// inspectSources calls visit with each node of the production code. The file names are relative to the module's root.
+func inspectSources(t *testing.T, visit func(token.Position, ast.Node)) {
+	t.Chdir("../..")
 	files := token.NewFileSet()
-	check := func(path string, _ fs.DirEntry, err error) error {
+	inspect := func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
@@ -50,22 +52,28 @@ func TestConditionsHideNoEffects(t *testing.T) {
 			return err
 		}
 		for n := range ast.Preorder(file) {
-			hides := false
-			switch n := n.(type) {
-			case *ast.IfStmt:
-				hides = hidesEffect(n.Init, n.Cond)
-			case *ast.SwitchStmt:
-				hides = hidesEffect(n.Init, n.Tag)
-			}
-			if hides {
-				t.Errorf("%s: move the statement before the condition to its own line", files.Position(n.Pos()))
-			}
+			visit(files.Position(n.Pos()), n)
 		}
 		return nil
 	}
 	for _, dir := range []string{"api", "client", "cmd", "internal"} {
-		if err := filepath.WalkDir(filepath.Join("../..", dir), check); err != nil {
+		if err := filepath.WalkDir(dir, inspect); err != nil {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestConditionsHideNoEffects(t *testing.T) {
+	inspectSources(t, func(at token.Position, n ast.Node) {
+		hides := false
+		switch n := n.(type) {
+		case *ast.IfStmt:
+			hides = hidesEffect(n.Init, n.Cond)
+		case *ast.SwitchStmt:
+			hides = hidesEffect(n.Init, n.Tag)
+		}
+		if hides {
+			t.Errorf("%s: move the statement before the condition to its own line", at)
+		}
+	})
 }

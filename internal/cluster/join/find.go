@@ -130,9 +130,9 @@ func findMember(
 			if hint == "" || stall.DropsLarge {
 				hint = stall.Hint()
 			}
-		case cause != "":
+		case cause != nil:
 			failed = append(failed, fmt.Sprintf("%s: %s", r.address, cause))
-			hint = resolve.HintFor(cause)
+			hint = cause.Hint
 		case r.err != nil:
 			failed = append(failed, fmt.Sprintf("%s: %v", r.address, r.err))
 		default:

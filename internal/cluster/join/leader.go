@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"net"
-	"strings"
 	"time"
 
 	"incusd/api"
@@ -43,7 +42,7 @@ func (a *attempt) watchLeader(ctx context.Context, w *leaderWatch, leader api.Jo
 	if leader.Address != "" && leader.Address != a.checkedBy && waits && a.meshKey == "" { // the mesh has tested all links
 		err = a.testLeader(ctx, leader, a.found.Load().cert)
 	}
-	if err == nil || ctx.Err() != nil || a.database.Leader() != "" && !strings.Contains(err.Error(), pathmtu.Failure) {
+	if err == nil || ctx.Err() != nil || a.database.Leader() != "" && !errors.Is(err, api.LargePacketsLost) {
 		w.failures = 0
 		return nil
 	}
@@ -68,7 +67,8 @@ func (a *attempt) testLeader(ctx context.Context, leader api.JoinLeader, cert *x
 	stall := stallOf(ctx, conn)
 	conn.Close()
 	if stall != nil && stall.DropsLarge {
-		return api.Errorf(api.AddressUnreach, "This server cannot reach the leader %s: %v", leader.Name, stall).WithHint("%s", stall.Hint())
+		return api.Errorf(api.AddressUnreach, "This server cannot reach the leader %s: %v", leader.Name, stall).
+			WithDetail(api.LargePacketsLost).WithHint("%s", stall.Hint())
 	}
 
 	ctx, cancel = context.WithTimeout(ctx, callTimeout)
@@ -97,7 +97,7 @@ func stallOf(ctx context.Context, conn net.Conn) *pathmtu.StallError {
 
 // unreachedBy names the leader in a problem that the leader has found with this server's address.
 func (a *attempt) unreachedBy(leader api.JoinLeader, problem api.Error) *api.Error {
-	named := api.Errorf(api.AddressUnreach, "The leader %s cannot reach this server: %s", leader.Name, problem.Message)
+	named := api.Errorf(api.AddressUnreach, "The leader %s cannot reach this server: %s", leader.Name, problem.Message).WithDetail(problem.Detail)
 	if problem.Hint != "" {
 		return named.WithHint("%s", problem.Hint)
 	}
@@ -123,8 +123,7 @@ func (a *attempt) nameLeader(report *api.JoinReport) {
 }
 
 // explainNoLeader replaces the error of a database that has never heard from a leader, if the cluster has one. That
-// happens if watchLeader finds nothing, or if the members are too old to name their leader. The error keeps its
-// reason, which released clients expect.
+// happens if watchLeader finds nothing. The error keeps its reason, which released clients expect.
 func (a *attempt) explainNoLeader(ctx context.Context, err error) error {
 	if !errors.Is(err, api.NoQuorum) || a.database.Leader() != "" {
 		return err

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 
 	"incusd/api"
 	"incusd/internal/base/collect"
@@ -147,14 +146,14 @@ func (a *attempt) verifyNames(ctx context.Context, present []string) []api.Error
 func (a *attempt) verifyNamesWith(ctx context.Context, address string, cert *x509.Certificate) []api.Error {
 	report, err := a.cfg.Connect(address, cert).Preflight(ctx, a.joinRequest())
 	if err == nil {
-		return slices.DeleteFunc(report.Problems, func(p api.Error) bool { return !strings.Contains(p.Message, resolve.Failure) })
+		return slices.DeleteFunc(report.Problems, func(p api.Error) bool { return p.Detail != api.NameUnresolved })
 	}
 	if name := resolve.Name(address); name != "" && ctx.Err() == nil {
 		_, err = a.cfg.Lookup(ctx, name)
 		if failure := new(net.DNSError); errors.As(err, &failure) && failure.IsTimeout { // a slow DNS server proves nothing
 			return nil
 		}
-		if cause := a.cfg.Lookup.Explain(ctx, address, err); cause != "" {
+		if cause := a.cfg.Lookup.Explain(ctx, address, err); cause != nil {
 			return []api.Error{*api.Errorf(api.AddressUnreach, "This server cannot reach the member at %s: %s", address, cause).
 				WithHint("fix the name on this host (DNS or /etc/hosts); if that member is offline, removed or readdressed, issue a new token")}
 		}

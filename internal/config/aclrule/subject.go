@@ -1,7 +1,6 @@
 package aclrule
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -105,10 +104,7 @@ func ParseSubjects(list string) (Subjects, error) {
 
 // ValidateName checks the name of an ACL or an address set. It is a host name, so that it cannot be taken for an address.
 func ValidateName(name string) error {
-	if err := api.ValidateInstanceName(name); err != nil {
-		return errors.New(strings.TrimPrefix(api.AsError(err).Message, "Invalid instance name: "))
-	}
-	return nil
+	return api.ValidateHostLabel(name)
 }
 
 // names returns the number of subjects that are not literal addresses.

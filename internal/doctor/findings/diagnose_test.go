@@ -773,7 +773,7 @@ var cases = []struct {
 	{
 		"a name that one member cannot resolve", 3,
 		func(e *Evidence) {
-			e.member("m3").Report.Peers = []api.PeerReach{{Name: "m2", Problem: api.ReachFailed, Detail: resolve.Failure + `: "m2" cannot be resolved`}}
+			e.member("m3").Report.Peers = []api.PeerReach{{Name: "m2", Problem: api.ReachFailed, Detail: `"m2" cannot be resolved`, Hint: resolve.Hint}}
 		},
 		[]string{"error one_way m2 m3"}, []string{`"m2" cannot be resolved`, "/etc/hosts"},
 	},

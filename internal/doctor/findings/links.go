@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"incusd/api"
-	"incusd/internal/resolve"
 )
 
 // links reports the broken links between members that run.
@@ -80,23 +79,23 @@ var problemTexts = map[string]string{
 func (d *diagnosis) linkFinding(g linkGroup) {
 	to, _ := d.member(g.to)
 	all := append([]string{g.to}, g.from...)
-	detail := d.probes[link{g.from[0], g.to}].Detail
+	probe := d.probes[link{g.from[0], g.to}]
 	host, port := splitAddress(to.Address)
 	from, _ := d.member(g.from[0])
 	meshStep := meshConnectStep(from, to)
 	switch {
 	case g.problem == api.ReachWrongServer:
-		d.wrongServer(to, detail)
+		d.wrongServer(to, probe.Detail)
 	case g.problem == api.ReachRejected:
-		d.refuses(to, g.from, detail)
-	case strings.HasPrefix(detail, resolve.Failure):
+		d.refuses(to, g.from, probe.Detail)
+	case probe.Hint != "":
 		code := OneWay
 		if g.both {
 			code = LinkBroken
 		}
 		d.add(d.linkSeverity(g), code, all,
-			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, detail),
-			resolve.HintFor(detail))
+			fmt.Sprintf("%s %s not reach %s at %s: %s", list(g.from), verb(g.from, "does", "do"), g.to, to.Address, probe.Detail),
+			probe.Hint)
 	case g.both:
 		d.add(d.linkSeverity(g), LinkBroken, all,
 			fmt.Sprintf("%s and %s cannot reach each other (%s), although they are running", g.to, list(g.from), problemTexts[g.problem]),

@@ -38,9 +38,6 @@ const (
 	maxJumboMTU = 9216
 )
 
-// Failure is in every message about a path that drops large packets, also in those that another server has sent.
-const Failure = "drops packets of the full MTU"
-
 // A StallError means that TCP connected, and that the TLS handshake did not finish.
 type StallError struct {
 	// Host is the server's IP address.
@@ -56,7 +53,7 @@ type StallError struct {
 func (e *StallError) Error() string {
 	const stalled = "TCP connected, but the TLS handshake did not finish"
 	if e.DropsLarge {
-		return fmt.Sprintf("%s: the path %s of %d bytes, and passes small ones", stalled, Failure, e.MTU)
+		return fmt.Sprintf("%s: the path drops packets of the full MTU of %d bytes, and passes small ones", stalled, e.MTU)
 	}
 	return fmt.Sprintf("%s (%v)", stalled, e.Err)
 }

@@ -157,6 +157,9 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if err != nil {
 		return err
 	}
+	if err := omitSetuidOption(ctx, a, c, post.Devices, flags.volumes); err != nil {
+		return err
+	}
 	post.Start = start && later.isEmpty()
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, post.Type)
 	if err != nil {
@@ -170,11 +173,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 		}
 		return err
 	}
-	err = trySources(sources, createFrom)
-	if omitSetuidOption(a, post.Devices, flags.volumes, err) {
-		err = trySources(sources, createFrom)
-	}
-	if err != nil {
+	if err := trySources(sources, createFrom); err != nil {
 		return err
 	}
 	if name == "" {

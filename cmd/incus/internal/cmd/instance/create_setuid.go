@@ -1,21 +1,28 @@
 package instance
 
 import (
-	"fmt"
+	"context"
+	"path"
+	"slices"
 	"strings"
 
 	"incusd/api"
+	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
 )
 
 // setuidOption is the option of a disk with which --volume keeps setuid files out of a host directory.
 const setuidOption = "security.setuid"
 
-// omitSetuidOption removes setuidOption from the disks of --volume, if the server has refused it as unknown. It reports whether the
-// request has changed. That happens with an older server, and until the upgrade of a cluster is complete.
-func omitSetuidOption(a *cli.App, devices map[string]api.ConfigMap, volumes []string, refusal error) (changed bool) {
-	if refusal == nil || !strings.Contains(refusal.Error(), fmt.Sprintf("option %q", setuidOption)) {
-		return false
+// omitSetuidOption removes setuidOption from the disks of --volume if the server would refuse it: Incus, and a cluster before the
+// store format 6.
+func omitSetuidOption(ctx context.Context, a *cli.App, c *client.Client, devices map[string]api.ConfigMap, volumes []string) error {
+	if !slices.ContainsFunc(volumes, path.IsAbs) { // only a host directory gets the option
+		return nil
+	}
+	server, _, err := c.Server(ctx)
+	if err != nil || slices.Contains(server.APIExtensions, api.ExtensionDiskSetuid) {
+		return err
 	}
 	for _, text := range volumes {
 		wanted, _ := parseVolume(text) // applyDeviceFlags has accepted it
@@ -28,10 +35,9 @@ func omitSetuidOption(a *cli.App, devices map[string]api.ConfigMap, volumes []st
 					disk["source"], setuidOption)
 			}
 			delete(disk, setuidOption)
-			changed = true
 		}
 	}
-	return changed
+	return nil
 }
 
 // deniesSetuid reports whether a disk keeps its container from setting the setuid bit.

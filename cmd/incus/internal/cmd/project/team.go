@@ -124,7 +124,7 @@ func (t *team) create(ctx context.Context) (*client.AddToken, error) {
 func (t *team) createNetwork(ctx context.Context) error {
 	acls := t.admin.NetworkACLs()
 	if err := acls.Create(ctx, api.NetworkACLsPost{NetworkACLPost: api.NetworkACLPost{Name: t.network}, NetworkACLPut: t.acl}); err != nil {
-		return explainTeamACL(err)
+		return err
 	}
 	t.created = append(t.created, teamObject{"network acl", t.network, acls.Delete})
 	t.app.Infof("Network ACL %s created: egress only within the network and to the internet", t.network)

@@ -1,8 +1,6 @@
 package project
 
 import (
-	"strings"
-
 	"incusd/api"
 )
 
@@ -23,13 +21,4 @@ func teamACL(project string) api.NetworkACLPut {
 			allow(internetSubject, api.TeamInternetRule),
 		},
 	}
-}
-
-// explainTeamACL rewords the refusal of internetSubject, which a leader of an earlier release takes for a mistake in the rule.
-func explainTeamACL(err error) error {
-	if !strings.Contains(err.Error(), internetSubject) {
-		return err
-	}
-	return api.Errorf(api.UpgradeUnfinished, "A new team needs the store format 6, with which its ACL follows the members' LANs").
-		WithHint("upgrade all members; if a rollout holds the format, release it with: incus cluster rollout finish")
 }

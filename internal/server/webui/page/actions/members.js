@@ -1,13 +1,12 @@
 // Actions on members and their join tokens.
 
-import { path } from "../core/api.js";
+import { get, path } from "../core/api.js";
 import { cluster, isClustered, isDown, isWitness, needsAdministrator } from "../core/cluster.js";
 import { instanceOf } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { urlSource, useResource } from "../core/resource.js";
 import { navigate, pageURL } from "../core/router.js";
-import { memberOffline } from "../core/sources.js";
 import { checkField, textField } from "../widgets/fields.js";
 import { lines, loaded, note } from "../widgets/parts.js";
 
@@ -153,8 +152,9 @@ export function removeMember(m) {
   const common = { verb: "Remove", icon: "delete", subject: name, isDestructive: true, onSuccess: () => navigate(pageURL("members")) };
   /** @param {Task} task */
   async function force(task) {
-    if (!(await memberOffline(name).load(undefined)))
-      throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
+    /** @type {Member} */
+    const current = await get(url);
+    if (!current.offline) throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
     await task.request("DELETE", `${url}?force=1`);
   }
   if (m.status === "Offline") {

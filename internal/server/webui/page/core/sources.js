@@ -94,20 +94,6 @@ export const memberState = (name) => ({ ...urlSource(path`/1.0/cluster/members/$
 /** @type {(name: string) => Source<{memory: {used: number, total: number}}>} */
 export const memberResources = (name) => ({ ...urlSource(path`/1.0/resources?target=${name}`, 30), ignoresEvents: true });
 
-/**
- * memberOffline also works for a member in maintenance, whose status is "Evacuated" even while it is offline.
- * @type {(name: string) => Source<boolean>}
- */
-export const memberOffline = (name) => ({
-  key: `${name} is offline`,
-  seconds: 5,
-  load: () =>
-    get(path`/1.0/cluster/members/${name}/state`).then(
-      () => false,
-      (error) => asAPIError(error).reason === "member_offline",
-    ),
-});
-
 /** @type {Source<Operation[]>} */
 export const operations = {
   key: "operations",

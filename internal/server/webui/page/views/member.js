@@ -10,7 +10,7 @@ import { excludesVolumes, isOfContainer, useInventory } from "../core/inventory.
 import { useResource } from "../core/resource.js";
 import { usePendingReboots } from "../core/rollout.js";
 import { pageURL } from "../core/router.js";
-import { backupStatuses, memberOffline } from "../core/sources.js";
+import { backupStatuses } from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
 import { badge, card, facts, grid, heading, link, loaded, note, notFound, notice, toolbar } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
@@ -111,8 +111,7 @@ export function MemberPage({ segments: [name] }) {
   const inventory = useInventory();
   const pendingReboot = usePendingReboots().get(name);
   const listed = findMember(name);
-  const isOffline = useResource(listed && !["Online", "Offline"].includes(listed.status) ? memberOffline(name) : null).value;
-  const m = listed && isOffline ? { ...listed, status: "Offline" } : listed;
+  const m = listed?.offline ? { ...listed, status: "Offline" } : listed; // the status of a member in maintenance hides that
   if (!m) return notFound("member", pageURL("members"), "members");
 
   /** @param {(state: MemberState) => Content} show */
