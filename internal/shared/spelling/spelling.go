@@ -4,6 +4,8 @@ package spelling
 import (
 	"strings"
 	"unicode"
+
+	"github.com/hbollon/go-edlib"
 )
 
 // maxWord bounds the cost of a word from a request, in bytes.
@@ -16,7 +18,7 @@ func Nearest(word string, known []string) string {
 	}
 	best, least := "", len([]rune(word))/3+1
 	for _, candidate := range known {
-		if d := distance(normalizeKey(word), normalizeKey(candidate)); d < least || d == 0 {
+		if d := edlib.OSADamerauLevenshteinDistance(normalizeKey(word), normalizeKey(candidate)); d < least || d == 0 {
 			best, least = candidate, d
 		}
 	}
@@ -34,31 +36,4 @@ func normalizeKey(word string) string {
 		}
 		return r
 	}, word))
-}
-
-// distance returns the edit distance between a and b, counting insertions, deletions, substitutions and transpositions.
-func distance(a, b string) int {
-	from, to := []rune(a), []rune(b)
-	rows := make([][]int, len(from)+1)
-	for i := range rows {
-		rows[i] = make([]int, len(to)+1)
-		rows[i][0] = i
-	}
-	for j := range to {
-		rows[0][j+1] = j + 1
-	}
-	for i := range from {
-		for j := range to {
-			cost := rows[i][j]
-			if from[i] != to[j] {
-				cost++
-			}
-			cost = min(cost, rows[i][j+1]+1, rows[i+1][j]+1)
-			if i > 0 && j > 0 && from[i] == to[j-1] && from[i-1] == to[j] {
-				cost = min(cost, rows[i-1][j-1]+1)
-			}
-			rows[i+1][j+1] = cost
-		}
-	}
-	return rows[len(from)][len(to)]
 }

@@ -3,6 +3,8 @@ package table
 import (
 	"slices"
 	"strings"
+
+	"github.com/clipperhouse/displaywidth"
 )
 
 const (
@@ -91,9 +93,9 @@ func longestWord(text string) (longest int) {
 func words(text string) (all []string) {
 	for field := range strings.FieldsSeq(text) {
 		field = " " + field
-		start, followsWide := 0, false
-		for at, r := range field {
-			isWide := width(string(r)) > 1
+		start, at, followsWide := 0, 0, false
+		for characters := displaywidth.StringGraphemes(field); characters.Next(); at += len(characters.Value()) {
+			isWide := characters.Width() > 1
 			if isWide && followsWide {
 				all = append(all, field[start:at])
 				start = at

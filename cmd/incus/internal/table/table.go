@@ -14,6 +14,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/clipperhouse/displaywidth"
+
 	"incusd/internal/shared/yamltext"
 )
 
@@ -231,23 +233,5 @@ func pad(text string, n int, center bool) string {
 	return strings.Repeat(" ", left) + text + strings.Repeat(" ", gap-left)
 }
 
-// wide lists the characters that take two columns in a terminal: those of East Asian scripts, and pictographs.
-var wide = [][2]rune{
-	{0x1100, 0x115F}, {0x2E80, 0x303E}, {0x3041, 0xA4CF}, {0xAC00, 0xD7A3}, {0xF900, 0xFAFF},
-	{0xFE30, 0xFE6F}, {0xFF00, 0xFF60}, {0xFFE0, 0xFFE6}, {0x1F300, 0x1F64F}, {0x1F900, 0x1F9FF}, {0x20000, 0x3FFFD},
-}
-
-// width returns how many columns text takes.
-func width(text string) int {
-	n := 0
-	for _, r := range text {
-		n++
-		for _, w := range wide {
-			if r >= w[0] && r <= w[1] {
-				n++
-				break
-			}
-		}
-	}
-	return n
-}
+// width returns how many columns text takes in a terminal.
+func width(text string) int { return displaywidth.String(text) }

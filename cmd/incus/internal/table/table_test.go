@@ -2,9 +2,11 @@ package table
 
 import (
 	"bytes"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -117,6 +119,18 @@ func TestHeaderCanBeOmitted(t *testing.T) {
 	}
 }
 
+func TestEmojiAndCombiningMarksAreAligned(t *testing.T) {
+	for _, cell := range []string{"ab", "🚀", "👍🏽", "👩\u200d💻", "e\u0301e\u0301"} {
+		got := render(t, "table,noheader", []string{"X"}, func(Format) [][]string { return [][]string{{cell}} }, nil)
+		if want := "+----+\n| " + cell + " |\n+----+\n"; got != want {
+			t.Errorf("got\n%swant\n%s", got, want)
+		}
+	}
+	if got := wrap("👍🏽👩\u200d💻", 2); got != "👍🏽\n👩\u200d💻" {
+		t.Errorf("two emoji are wrapped as %q", got)
+	}
+}
+
 func TestUnknownFormatsAreRejected(t *testing.T) {
 	for _, text := range []string{"", "xml", "table,", "csv,headers", "TABLE"} {
 		if _, err := Parse(text); err == nil {
@@ -126,11 +140,30 @@ func TestUnknownFormatsAreRejected(t *testing.T) {
 }
 
 func TestNumbersInRowsAreSortedByValue(t *testing.T) {
-	want := []string{"-", "01", "1", "2", "08e59216", "28ef8420", "0560092f", "node", "node1", "node1a", "node2", "node10", "node10.b", "node99999999999999999999999", ""}
+	want := []string{
+		"1", "01", "2", "08e59216", "28ef8420", "0560092f", "-",
+		"node", "node1", "node1a", "node2", "node10", "node10.b", "node99999999999999999999999", "",
+	}
 	got := slices.Clone(want)
 	slices.Reverse(got)
 	slices.SortFunc(got, func(a, b string) int { return compareRows([]string{a}, []string{b}) })
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
+	}
+}
+
+func BenchmarkWrite(b *testing.B) {
+	for name, f := range map[string]Format{"plain": {Kind: Table}, "fitted": {Kind: Table, Width: 60}} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				rows := make([][]string, 10_000)
+				for i := range rows {
+					rows[i] = []string{"web" + strconv.Itoa(i*7919%len(rows)), "RUNNING", "10.0.0.1 (eth0)", "Der Shop für Köln, 日本語"}
+				}
+				if err := Write(io.Discard, f, []string{"NAME", "STATE", "IPV4", "DESCRIPTION"}, rows, nil); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
 	}
 }
