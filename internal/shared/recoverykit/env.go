@@ -1,23 +1,26 @@
 package recoverykit
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"regexp"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"incusd/internal/shared/textfile"
 )
 
 var assignment = regexp.MustCompile(`^(?:export\s+)?([A-Z_][A-Z0-9_]*)\s*=(.*)$`)
 
 // parseEnv returns the variables of an env file that have a value. Its errors quote nothing, because any text may be a secret.
 func parseEnv(data []byte) (map[string]string, error) {
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return nil, err
+	}
 	variables := map[string]string{}
-	text := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(decode(data))
+	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
 	for n, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" || line[0] == '#' {
@@ -33,7 +36,7 @@ func parseEnv(data []byte) (map[string]string, error) {
 		case err != nil:
 			return nil, fmt.Errorf("line %d: %w", n+1, err)
 		case !isText(value):
-			return nil, fmt.Errorf("line %d: the value has a control character, or is not UTF-8", n+1)
+			return nil, fmt.Errorf("line %d: the value has a control character", n+1)
 		case variables[name] != "" && variables[name] != value:
 			return nil, fmt.Errorf("line %d: an earlier line gives the variable another value", n+1)
 		case value != "":
@@ -45,24 +48,6 @@ func parseEnv(data []byte) (map[string]string, error) {
 
 func isText(value string) bool {
 	return utf8.ValidString(value) && !strings.ContainsFunc(value, unicode.IsControl)
-}
-
-// decode removes a byte order mark, and converts the UTF-16 that Windows programs write.
-func decode(data []byte) string {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
-		order = binary.BigEndian
-	default:
-		return strings.TrimPrefix(string(data), "\ufeff")
-	}
-	var units []uint16
-	for n := 2; n+1 < len(data); n += 2 {
-		units = append(units, order.Uint16(data[n:]))
-	}
-	return string(utf16.Decode(units))
 }
 
 // errAmbiguous refuses what a shell would expand, and other readers of env files would not.

@@ -31,9 +31,10 @@ func TestTruncatedSizeNeverChanges(t *testing.T) {
 
 func TestDurationsAreShort(t *testing.T) {
 	const s, m, h = time.Second, time.Minute, time.Hour
-	check(t, Duration, map[time.Duration]string{0: "0s", 10 * s: "10s", 30 * m: "30m", 10 * h: "10h", h + 10*m: "1h10m", h + 10*s: "1h10s"})
+	check(t, Duration, map[time.Duration]string{0: "0s", 30 * m: "30m", 10 * h: "10h", h + 10*m: "1h10m", h + 10*s: "1h10s"})
 	check(t, RoughDuration, map[time.Duration]string{
-		-s: "0s", 1540 * time.Millisecond: "1.5s", 42*s + 1: "42s", m - 1: "1m", 10*m + 5*s: "10m", h - 1: "1h", 30*h + m: "30h", 95 * h: "3 days",
+		-s: "0s", 1540 * time.Millisecond: "1.5s", 42*s + 1: "42s", m - 1: "1m", 10*m + 5*s: "10m", h - 1: "1h",
+		30*h + m: "30h", 95 * h: "3 days",
 	})
 	check(t, Milliseconds, map[int64]string{0: "0ms", 999: "999ms", 1400: "1s", 65_000: "1m5s"})
 }

@@ -2,11 +2,12 @@ package yamltext
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
-	"unicode/utf16"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // MaxSize is the longest text that is read, in bytes.
@@ -50,20 +51,11 @@ func CheckSize(text []byte) error {
 
 // asUTF8 returns the characters that the parser sees. It reads UTF-16 after a byte order mark.
 func asUTF8(text []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case bytes.HasPrefix(text, []byte{0xFF, 0xFE}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(text, []byte{0xFE, 0xFF}):
-		order = binary.BigEndian
-	default:
-		return bytes.TrimPrefix(text, []byte("\uFEFF"))
+	if utf8.Valid(text) {
+		return bytes.TrimPrefix(text, []byte("\uFEFF")) // without the copy that the decoder makes
 	}
-	units := make([]uint16, len(text)/2)
-	for i := range units {
-		units[i] = order.Uint16(text[2*i:])
-	}
-	return []byte(string(utf16.Decode(units[1:])))
+	decoded, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), text) // the parser reports invalid characters
+	return decoded
 }
 
 // checkLines refuses the texts on which the parser itself needs quadratic time or memory.

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"regexp"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -132,13 +134,24 @@ type SyntaxError struct {
 // Error returns the library's message. Its line is where the enclosing value begins.
 func (e *SyntaxError) Error() string { return e.message }
 
-// Offset returns the number of bytes that the parser reads before it fails. It parses the text again, one byte at a time.
-func (e *SyntaxError) Offset() int {
+// Problem returns the library's message without its line.
+func (e *SyntaxError) Problem() string { return linePrefix.ReplaceAllString(e.message, "") }
+
+var linePrefix = regexp.MustCompile(`^line (\d+): `)
+
+// Lines returns the lines between which the mistake is, for a text in UTF-8 whose lines end with \n: from the beginning of the
+// enclosing value to where the parser stops. It parses the text again, one byte at a time.
+func (e *SyntaxError) Lines() (first, last int) {
 	r := bytes.NewReader(e.text)
 	parser := yaml.NewDecoder(byteReader{r})
 	for decodeWith(parser.Decode, new(yaml.Node)) == nil {
 	}
-	return len(e.text) - r.Len()
+	consumed := bytes.TrimRight(e.text[:len(e.text)-r.Len()], " \n")
+	first, last = 1, bytes.Count(consumed, []byte("\n"))+1
+	if match := linePrefix.FindStringSubmatch(e.message); match != nil {
+		first, _ = strconv.Atoi(match[1]) // the pattern guarantees digits
+	}
+	return min(max(first, 1), last), last
 }
 
 type byteReader struct{ from io.Reader }

@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/cmd/incus/internal/document"
+	"incusd/internal/shared/textfile"
 )
 
 // ReadKeyValues parses the arguments of a set command: key=value pairs, or the deprecated form with key and value as
@@ -26,7 +27,11 @@ func (a *App) ReadKeyValues(args []string) (map[string]string, error) {
 			if err != nil {
 				return nil, fmt.Errorf("read value of %s: %w", key, err)
 			}
-			values[key] = strings.TrimSuffix(string(data), "\n")
+			text, err := textfile.Decode(data)
+			if err != nil {
+				return nil, fmt.Errorf("Invalid value of %s on stdin: %w", key, err)
+			}
+			values[key] = strings.TrimSuffix(text, "\n")
 		}
 	}
 	return values, nil

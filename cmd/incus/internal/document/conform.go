@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
@@ -77,7 +78,7 @@ func (f *checker) value(n *yaml.Node, t reflect.Type, p *location) {
 	}
 	f.seen[visit{n, t}] = true
 	if n.Kind == yaml.ScalarNode {
-		f.tidy(n, p)
+		f.rejectPasted(n, p)
 	}
 	if isNull(n) {
 		return
@@ -123,7 +124,7 @@ func (f *checker) entries(n *yaml.Node, t reflect.Type, each func(key, value *ya
 			f.merged(value, t, each)
 			continue
 		}
-		f.tidy(key, &location{})
+		f.rejectPasted(key, &location{})
 		if line, twice := first[key.Value]; twice {
 			f.errorf(key, "%q is duplicated, first in line %d: delete one of them", key.Value, line)
 			continue
@@ -201,7 +202,7 @@ func (f *checker) config(n *yaml.Node, t reflect.Type, p *location) {
 			return
 		}
 		if f.isScalar(value, here) {
-			f.tidy(value, here)
+			f.rejectPasted(value, here)
 		}
 	})
 }
@@ -269,16 +270,21 @@ func describeType(t reflect.Type) string {
 
 func isNumber(t reflect.Type) bool { return reflect.Int <= t.Kind() && t.Kind() <= reflect.Float64 }
 
-// tidy trims invisible Unicode spaces around a plain scalar, and rejects typographic quotes.
-func (f *checker) tidy(n *yaml.Node, p *location) {
+// rejectPasted rejects the invisible spaces and typographic quotes that a web page or word processor puts around a plain scalar.
+// YAML would make them a part of it.
+func (f *checker) rejectPasted(n *yaml.Node, p *location) {
 	if n.Style != 0 {
 		return
 	}
-	if trimmed := strings.TrimFunc(n.Value, isUnicodeSpace); trimmed != n.Value {
-		n.Value, n.Tag = trimmed, ""
-		n.Tag = n.ShortTag()
-	}
-	if inQuotes(n.Value) && !p.isFreeText() {
-		f.errorf(n, "%s is enclosed in typographic quotes, which would become part of the value: use \" or none", printable(redact(p.key, n.Value)))
+	first, _ := utf8.DecodeRuneInString(n.Value)
+	last, _ := utf8.DecodeLastRuneInString(n.Value)
+	shown := printable(redact(p.key, n.Value))
+	switch {
+	case isUnicodeSpace(first):
+		f.errorf(n, "%q begins with the invisible character %U: delete it, or type a space in its place", shown, first)
+	case isUnicodeSpace(last):
+		f.errorf(n, "%q ends with the invisible character %U: delete it", shown, last)
+	case inQuotes(n.Value) && !p.isFreeText():
+		f.errorf(n, "%s is enclosed in typographic quotes, which would become part of the value: use \" or none", shown)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 
@@ -24,27 +26,12 @@ func Decode[T any](data []byte) (T, error) {
 }
 
 // Read is Decode, and also returns the document for line numbers in later errors.
-func Read[T any](data []byte) (T, *Document, error) {
+func Read[T any](data []byte) (object T, doc *Document, err error) {
 	text, err := Text(data)
-	if err == nil {
-		err = yamltext.CheckSize([]byte(text)) // before the repairs split it into lines
-	}
 	if err != nil {
-		var none T
-		return none, nil, err
+		return object, nil, err
 	}
-	text = withoutFence(text)
-	object, doc, err := read[T](text)
-	if err != nil {
-		if again := repair(text); again != text {
-			return read[T](again)
-		}
-	}
-	return object, doc, err
-}
-
-func read[T any](text string) (object T, doc *Document, err error) {
-	if doc, err = parse(text); err != nil || doc.Empty() {
+	if doc, err = parse(withoutFence(text)); err != nil || doc.Empty() {
 		return object, doc, err
 	}
 	if err := conform(doc.root, reflect.TypeFor[T]()); err != nil {
@@ -65,13 +52,39 @@ func parse(text string) (*Document, error) {
 			return nil, err
 		case len(next.Content) == 0 || isNull(next.Content[0]):
 		case doc.root != nil:
-			return nil, fmt.Errorf("line %d: a second YAML document begins here: use one file for each, or delete the line \"---\" above", next.Content[0].Line)
+			const advice = `use one file for each, or delete the line "---" above`
+			return nil, fmt.Errorf("line %d: a second YAML document begins here: %s", next.Content[0].Line, advice)
 		default:
 			doc.root = next.Content[0]
 		}
 	}
 	return doc, nil
 }
+
+// explain adds the lines and the next step to a syntax error. The parser may notice a mistake only in a later line.
+func explain(text string, err *yamltext.SyntaxError) error {
+	first, last := err.Lines()
+	where := fmt.Sprintf("line %d", last)
+	if last > 1 {
+		where += " or earlier"
+	}
+	if 1 < first && first < last {
+		where += fmt.Sprintf(", back to line %d", first)
+	}
+	problem := err.Problem()
+	if strings.HasPrefix(problem, "unknown anchor") {
+		problem = "unknown anchor" // its name may be a password that begins with *
+	}
+	parsed := strings.Join(strings.Split(text, "\n")[:last], "\n")
+	if at := strings.LastIndexFunc(parsed, isUnicodeSpace); at >= 0 {
+		r, _ := utf8.DecodeRuneInString(parsed[at:])
+		problem += fmt.Sprintf("; line %d has the invisible character %U, which is no space in YAML", lineAt(parsed, at), r)
+	}
+	return fmt.Errorf("%s: invalid YAML (%s): %s", where, problem, syntaxAdvice)
+}
+
+const syntaxAdvice = `indent with spaces and not tabs, write "KEY: VALUE", ` +
+	`and quote a value that has ": " or begins with a symbol such as [, { or *`
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 

@@ -21,35 +21,7 @@ type server struct {
 
 func TestErrorsIncludeTheLine(t *testing.T) {
 	for text, want := range map[string]string{
-		// Syntax.
-		"config:\n  a: [::]:8443\n":                                         `line 2 has [::]:8443: quote a value that begins with [`,
-		"config:\n  a: @x\n  b: 1\n":                                        `line 2 has @x: quote a value that begins with @`,
-		"config:\n  a: */5 * * * *\n  b: 1\n":                               `line 2 has */5 * * * *: quote a value that begins with *`,
-		"config:\n  a: * * * * *\n":                                         `line 2 has * * * * *: quote a value that begins with *`,
-		"config:\n  a: *.example.com\n":                                     `line 2 has *.example.com: quote a value that begins with *`,
-		"config:\n  a: x: y\n  b: 1\n":                                      `line 2 has a second colon after "a:": quote the value`,
-		"config:\n  a: \"x\n  b: 1\nmembers: []\n":                          `line 2 has an unclosed quote after "a:"`,
-		"config:\n  a: 'it's'\n  b: 1\n":                                    `line 2 has text after the closing quote of "a": quote the whole value`,
-		"config:\n  a: \"C:\\data\"\n  b: 1\n":                              `line 2 has a \ between the quotes of "a": write \\, or use single quotes`,
-		"config:\n  a: {x: 1\nmembers: []\nlimit: 1\n":                      `line 2 has an unclosed { after "a:"`,
-		"config:\n  a: 1\n\tb: 2\n  c: 3\n":                                 `line 3 is indented with a tab: YAML requires spaces`,
-		"config:\n\ta: 1\n":                                                 `line 2 is indented with a tab: YAML requires spaces`,
-		"config:\n  a: 1\n   b: 1\nlimit: 4\n":                              `line 3 does not fit the lines above it (mapping values are not allowed in this context): check its indentation`,
-		"config: &c\n  a: 1\nprofiles:\n- name: a\n  config: *c\n   b: 1\n": `line 6 does not fit the lines above it (did not find expected key): check its indentation`,
-		"config:\n  a: *c\n":                                                `line 2 has *c: quote a value that begins with *`,
-		"config:\n  a: 1\n b: 1\nlimit: 4\n":                                `line 3 does not fit the lines above it (did not find expected key): check its indentation`,
-		"config:\n  a: 1\n  b\n  c: 3\n":                                    `line 3 has no colon after "b"`,
-		"config:\n  a:1\n  c: 3\n":                                          `line 2 has no space after "a:"`,
-		"config:\n  a: 1\n  user.a:x\n  c: 3\n":                             `line 3 has no space after "user.a:"`,
-		"config:\n  ipv4.nat-2:/x\n\n  c: 3\n":                              `line 2 has no space after "ipv4.nat-2:"`,
-		"config:\n  a: 1\n  user.a:x\n  # b\nlimit: 3\n":                    `line 3 has no space after "user.a:"`,
-		"storage_pools:\n– name: a\n  driver: dir\n":                        `line 2 begins with –, which does not start a list item: write "- "`,
-		"storage_pools:\n-name: a\n  driver: dir\n":                         `line 2 has no space after "-"`,
-		"incus admin init <<EOF\nconfig:\n  a: 1\nEOF\n":                    `line 1 is a command, and not a part of the file: delete it, and the line that ends its input`,
-		"// all\n{\n  \"limit\": 1\n}\n":                                    `line 1 begins with //: a comment begins with #`,
-		"config:\n  a: 1\n```\n":                                            `line 3 belongs to the web page from which the text was copied: delete it`,
-		"config:\n  a: |\n    x: [1] 2\n    \ty\n   b: 1\nlimit: 4\n":       `line 5 does not fit the lines above it (did not find expected key): check its indentation`,
-		"limit: 1\n---\n# two\nlimit: 2\n":                                  `line 4: a second YAML document begins here: use one file for each, or delete the line "---" above`,
+		"limit: 1\n---\n# two\nlimit: 2\n": `line 4: a second YAML document begins here: use one file for each, or delete the line "---" above`,
 
 		// Misplaced keys.
 		"storage_pools:\n- name: p\n  driver: dir\n  source: /srv\n  size: 1GiB\n": `line 4: "source" belongs under "config"; line 5: "size" belongs under "config"`,
@@ -74,12 +46,9 @@ func TestErrorsIncludeTheLine(t *testing.T) {
 		"server1.yaml\n":                                     `line 1: expected a mapping, found the text "server1.yaml"`,
 
 		// Text.
-		"config:\n  a: Gr\xf6\xdfe\n":                 `line 2 is not UTF-8 (a: Größe): save the file again, and choose UTF-8 as its encoding`,
-		"cluster:\n  cluster_password: Gr\xf6\xdfe\n": `line 2 is not UTF-8 (cluster_password: …): save the file again, and choose UTF-8 as its encoding`,
-		"cluster:\n  cluster_password: @123\n":        `line 2 has …: quote a value that begins with @`,
-		"cluster:\n  cluster_password: “123”\n":       `line 2: … is enclosed in typographic quotes, which would become part of the value: use " or none`,
-		"config:\n  a: \x1b[1m\n":                     `line 2 has the control character U+001B: is this a text file?`,
-		"\xff\xfea\x00b":                              `the file is truncated in the middle of a character`,
+		"cluster:\n  cluster_password: 123\u00a0\n": `line 2: "…" ends with the invisible character U+00A0: delete it`,
+		"cluster:\n  cluster_password: “123”\n":     `line 2: … is enclosed in typographic quotes, which would become part of the value: use " or none`,
+		"config:\n  a: \x1b[1m\n":                   `line 2 has the control character U+001B: delete it`,
 	} {
 		if _, err := Decode[server]([]byte(text)); err == nil || err.Error() != want {
 			t.Errorf("%s\ngot  %v\nwant %s", text, err, want)
@@ -87,40 +56,32 @@ func TestErrorsIncludeTheLine(t *testing.T) {
 	}
 }
 
-func TestCommonEncodingsAndPasteArtifactsAreAccepted(t *testing.T) {
-	const plain = "config:\n  user.a: Größe 💾\n  user.b: \"1\"\nlimit: 3\n"
-	want := server{Config: api.ConfigMap{"user.a": "Größe 💾", "user.b": "1"}, Limit: 3}
-	utf16 := func(text string, low, high int) string {
-		var out []byte
-		for _, unit := range encodeUTF16(text) {
-			pair := [2]byte{}
-			pair[low], pair[high] = byte(unit), byte(unit>>8)
-			out = append(out, pair[:]...)
-		}
-		return string(out)
-	}
-	for name, text := range map[string]string{
-		"plain":                        plain,
-		"with a byte-order mark":       "\uFEFF" + plain,
-		"of Windows":                   strings.ReplaceAll(plain, "\n", "\r\n"),
-		"of an old Mac":                strings.ReplaceAll(plain, "\n", "\r"),
-		"in UTF-16":                    utf16("\uFEFF"+plain, 0, 1),
-		"in UTF-16, big end first":     utf16("\uFEFF"+plain, 1, 0),
-		"in UTF-16 without a mark":     utf16(plain, 0, 1),
-		"with the end mark of DOS":     plain + "\x1a",
-		"between markers of documents": "%YAML 1.1\n---\n" + plain + "...\n---\n# the end\n",
-		"copied with its code fence":   "\n```yaml\n" + plain + "```\n\n",
-		"with spaces of a web page":    strings.NewReplacer("  user", "\u00a0 user", "limit: 3", "limit:\u00a03\u200b").Replace(plain),
-		"with a number in quotes":      strings.Replace(plain, "3", `"3"`, 1),
-		"as JSON":                      `{"config": {"user.a": "Größe 💾", "user.b": 1}, "limit": 3}`,
-		"as JSON in ASCII":             `{"config": {"user.a": "Gr\u00f6\u00dfe \ud83d\udcbe", "user.b": 1}, "limit": 3}`,
+func TestSyntaxErrorsIncludeTheLinesAndNoValue(t *testing.T) {
+	for text, want := range map[string]string{
+		"config: [":                                    "line 1: invalid YAML (did not find expected node content)",
+		"config:\n  a: [::]:8443\n":                    "line 2 or earlier: invalid YAML (did not find expected node content)",
+		"config:\n  a: */5 * * * *\n  b: 1\n":          "line 2 or earlier: invalid YAML (did not find expected alphabetic or numeric character)",
+		"config:\n  a: 1\n   b: 1\nlimit: 4\n":         "line 3 or earlier: invalid YAML (mapping values are not allowed in this context)",
+		"config:\n  a: \"x\n  b: 1\nmembers: []\n":     "line 4 or earlier, back to line 2: invalid YAML (found unexpected end of stream)",
+		"cluster:\n  cluster_password: *secret\n":      "line 2 or earlier: invalid YAML (unknown anchor)",
+		"limit: 1\nconfig:\n  a: 1\n b: 1\n\n\nx: 4\n": "line 4 or earlier, back to line 3: invalid YAML (did not find expected key)",
 	} {
-		got, err := Decode[server]([]byte(text))
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
+		want += ": " + syntaxAdvice
+		if _, err := Decode[server]([]byte(text)); err == nil || err.Error() != want {
+			t.Errorf("%s\ngot  %v\nwant %s", text, err, want)
 		}
-		if diff := cmp.Diff(want, got); diff != "" {
-			t.Errorf("%s: -want +got:\n%s", name, diff)
+	}
+}
+
+// The tests of package preseed have the encodings, and the traces of pasting.
+func TestJSONAndQuotedNumbersAreAccepted(t *testing.T) {
+	want := server{Config: api.ConfigMap{"user.a": "Größe 💾", "user.b": "1"}, Limit: 3}
+	for _, text := range []string{
+		"config:\n  user.a: Größe 💾\n  user.b: \"1\"\nlimit: \"3\"\n",
+		`{"config": {"user.a": "Gr\u00f6\u00dfe 💾", "user.b": 1}, "limit": 3}`,
+	} {
+		if got, err := Decode[server]([]byte(text)); err != nil || !cmp.Equal(want, got) {
+			t.Errorf("%s: got %v, %v", text, got, err)
 		}
 	}
 }
@@ -160,7 +121,7 @@ func TestErrorsAboutLargeDocumentsAreShort(t *testing.T) {
 		"first in line 1: delete one of them; and more errors": strings.Repeat("limit: 1\n", 2000),
 		`line 1: unknown key "k"`:                              "{" + strings.Repeat("k,", 10_000) + "}",
 		`line 1: unknown key "kkk`:                             "? " + long,
-		"line 1 has no colon":                                  long + "\na: 1",
+		"line 2 or earlier: invalid YAML":                      long + "\na: 1",
 		"aliases repeat too much":                              "members: [&a " + long + strings.Repeat(", *a", 100) + "]",
 		"more than 300000 lines":                               strings.Repeat("\n", 300_001),
 	} {
@@ -193,7 +154,7 @@ func TestEmptyDocumentsAreDetected(t *testing.T) {
 func TestUnquotedTemplateGetsTheAdviceToQuoteIt(t *testing.T) {
 	for _, value := range []string{"{{ creation_date }}", "{{ creation_date|date:'2006-01-02' }}", "{{ a }}-b", "{% if a %}b{% endif %}"} {
 		_, err := Decode[api.ProfilePut]([]byte("config:\n  snapshots.pattern: " + value + "\n"))
-		if err == nil || !strings.HasPrefix(err.Error(), "line 2") || !strings.Contains(err.Error(), ": quote ") {
+		if err == nil || !strings.HasPrefix(err.Error(), "line 2") || !strings.Contains(err.Error(), " quote ") {
 			t.Errorf("%s: got %v", value, err)
 		}
 	}

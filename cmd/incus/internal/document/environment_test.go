@@ -34,7 +34,7 @@ func TestEnvironmentNamesTheLineButNotItsValue(t *testing.T) {
 		"#\nA=\"hunter2\nB=c":  "line 2: the value lacks its closing quote",
 		"A='it's hunter2'":     "line 1: text follows",
 		"A=“hunter2”":          "line 1: the value is in typographic quotes",
-		"A=b\nKEY=hunter2\xe4": "line 2 is not UTF-8",
+		"A=b\nKEY=hunter2\xe4": "line 2: the text is not UTF-8",
 	} {
 		if _, err := Environment([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: got %v, want %q", text, err, want)

@@ -6,12 +6,9 @@ import (
 	"encoding/pem"
 	"strings"
 	"testing"
-	"unicode/utf16"
 
 	"incusd/client/clienttest"
 )
-
-func encodeUTF16(text string) []uint16 { return utf16.Encode([]rune(text)) }
 
 func TestCommonCertificateEncodingsAreAccepted(t *testing.T) {
 	pair, other := clienttest.Pair(t, nil), clienttest.Pair(t, nil)

@@ -1,97 +1,38 @@
 package document
 
 import (
-	"bytes"
-	"encoding/binary"
-	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf16"
+	"unicode"
 	"unicode/utf8"
+
+	"incusd/internal/shared/textfile"
 )
 
-// Text converts a file to UTF-8 with \n line endings. It detects UTF-16 and UTF-32 by their byte-order mark, and
-// unmarked UTF-16 by its zero bytes. It rejects legacy code pages, which cannot be identified.
+// Text decodes a file as textfile.Decode does, and converts its line endings to \n. It rejects control characters.
 func Text(data []byte) (string, error) {
-	text, err := decodeText(data)
+	text, err := textfile.Decode(data)
 	if err != nil {
 		return "", err
 	}
-	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(text, "\uFEFF"))
-	text = strings.TrimRight(text, "\x1a") // DOS end-of-file marker
+	text = strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text)
 	if at := strings.IndexFunc(text, isControl); at >= 0 {
 		r, _ := utf8.DecodeRuneInString(text[at:])
-		return "", fmt.Errorf("line %d has the control character %U: is this a text file?", lineAt(text, at), r)
+		return "", fmt.Errorf("line %d has the control character %U: delete it", lineAt(text, at), r)
 	}
 	return text, nil
 }
 
-func decodeText(data []byte) (string, error) {
-	const badLength = "the file is truncated in the middle of a character"
-	switch order := byteOrder(data); {
-	case bytes.HasPrefix(data, []byte{0xFF, 0xFE, 0, 0}), bytes.HasPrefix(data, []byte{0, 0, 0xFE, 0xFF}):
-		if len(data)%4 != 0 {
-			return "", errors.New(badLength)
-		}
-		runes := make([]rune, len(data)/4)
-		for i := range runes {
-			runes[i] = rune(order.Uint32(data[4*i:]))
-		}
-		return string(runes), nil
-	case order != nil:
-		if len(data)%2 != 0 {
-			return "", errors.New(badLength)
-		}
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		return string(utf16.Decode(units)), nil
-	case !utf8.Valid(data):
-		return "", notUTF8(data)
+// withoutFence blanks the Markdown code fences around pasted text, so that the other lines keep their numbers. An unpaired fence
+// stays, and is a syntax error.
+func withoutFence(text string) string {
+	const fence = "```"
+	opening, rest, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	body, isClosed := strings.CutSuffix(rest, fence)
+	if !strings.HasPrefix(opening, fence) || !isClosed || !strings.HasSuffix("\n"+strings.TrimRight(body, " \t"), "\n") {
+		return text
 	}
-	return string(data), nil
-}
-
-// byteOrder returns the byte order of UTF-16 or UTF-32 data, and nil otherwise.
-func byteOrder(data []byte) binary.ByteOrder {
-	if len(data) < 2 {
-		return nil
-	}
-	switch first, second := data[0], data[1]; {
-	case first == 0xFF && second == 0xFE, first != 0 && second == 0:
-		return binary.LittleEndian
-	case first == 0xFE && second == 0xFF, first == 0:
-		return binary.BigEndian
-	}
-	return nil
-}
-
-// notUTF8 returns an error for the first line that is not UTF-8. It displays the line in the Western Windows code page,
-// the most common case, so that the user recognizes it.
-func notUTF8(data []byte) error {
-	for i, line := range bytes.Split(data, []byte("\n")) {
-		if utf8.Valid(line) {
-			continue
-		}
-		var shown strings.Builder
-		for line = bytes.TrimSpace(line); len(line) > 0; {
-			r, size := utf8.DecodeRune(line)
-			if r == utf8.RuneError {
-				r = rune(line[0])
-			}
-			shown.WriteRune(r)
-			line = line[size:]
-		}
-		text := shown.String()
-		if match := assignment.FindString(text); match != "" { // any value of an environment file may be a secret
-			text = match + "…"
-		} else if key, value, isPair := strings.Cut(text, ": "); isPair {
-			text = key + ": " + redact(key, value)
-		}
-		return fmt.Errorf("line %d is not UTF-8 (%s): save the file again, and choose UTF-8 as its encoding", i+1, printable(text))
-	}
-	return errors.New("the file is not UTF-8: save it again, and choose UTF-8 as its encoding")
+	return strings.Repeat("\n", lineAt(text, strings.Index(text, fence))) + strings.TrimRight(body, " \t")
 }
 
 // printable truncates a line for an error message and drops non-printable characters.
@@ -120,6 +61,20 @@ func redact(key, value string) string {
 
 func isControl(r rune) bool {
 	return r < ' ' && r != '\n' && r != '\t' || r >= 0x7F && r < 0xA0 && r != '\u0085'
+}
+
+// isUnicodeSpace reports whether r is a space of web pages and word processors, which YAML treats as a letter.
+func isUnicodeSpace(r rune) bool {
+	return r != '\u0085' && r > unicode.MaxASCII && unicode.IsSpace(r) || r == '\u200B' || r == '\uFEFF'
+}
+
+// isQuote reports whether r is a typographic quote, which YAML treats as a letter.
+func isQuote(r rune) bool { return strings.ContainsRune("“”„‟‘’‚‛«»", r) }
+
+// inQuotes reports whether value is enclosed in typographic quotes.
+func inQuotes(value string) bool {
+	runes := []rune(value)
+	return len(runes) > 1 && isQuote(runes[0]) && isQuote(runes[len(runes)-1])
 }
 
 // lineAt returns the number of the line that has the byte at that offset.

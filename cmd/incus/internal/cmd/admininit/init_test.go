@@ -464,7 +464,9 @@ func TestInvalidPreseedChangesNothing(t *testing.T) {
 	for _, tt := range []struct{ preseed, want string }{
 		{"config: {}\nclustr: {}", `Failed to parse the preseed: line 2: unknown key "clustr" (did you mean "cluster"?)`},
 		{"cluster:\n  server_nmae: a\n  enbled: true", `Failed to parse the preseed: line 2: unknown key "server_nmae" (did you mean "server_name"?); line 3: unknown key "enbled" (did you mean "enabled"?)`},
-		{"cluster: [", `Failed to parse the preseed: line 1 has an unclosed [ after "cluster:"`},
+		{"cluster: [", `Failed to parse the preseed: line 1: invalid YAML (did not find expected node content): ` +
+			`indent with spaces and not tabs, write "KEY: VALUE", ` +
+			`and quote a value that has ": " or begins with a symbol such as [, { or *`},
 		{"config: {a: [1]}", `Failed to parse the preseed: line 1: "a" takes one value: quote a value that begins with [`},
 		{"config: {}\n---\nconfig: {}", `Failed to parse the preseed: line 3: a second YAML document begins here: use one file for each, or delete the line "---" above`},
 		{"config: {a: 1}\nstorage_pools: [{name: a, whatever: b}]", `Failed to parse the preseed: line 2: unknown key "whatever"`},

@@ -19,6 +19,7 @@ func TestConfigSet(t *testing.T) {
 		{"set local: core.https_address=[::]:8443", "", "", "PATCH", `{"config":{"core.https_address":"[::]:8443"}}`},
 		{"set user.y 2", "", deprecated, "PATCH", `{"config":{"user.y":"2"}}`},
 		{"set user.y=-", "long\ntext\n", "", "PATCH", `{"config":{"user.y":"long\ntext"}}`},
+		{"set user.y=-", "\xff\xfe\xf6\x00\n\x00", "", "PATCH", `{"config":{"user.y":"ö"}}`},
 		{"unset user.x", "", "", "PATCH", `{"config":{"user.x":""}}`},
 		{"edit", "config: {user.n: 5}\n", "", "PUT", `{"config":{"user.n":"5"}}`},
 	} {
@@ -35,6 +36,8 @@ func TestConfigSet(t *testing.T) {
 	s.Refuse("PATCH /1.0", 400, "cannot set 'core.nokey' to '1': unknown key", nil)
 	s.MustFail(t, clitest.Golden(t, "config-set-badkey.err"), "", "config", "set", "core.nokey", "1")
 	s.MustFail(t, "Error: Invalid key=value configuration: user.a\n", "", "config", "set", "user.a", "b=c", "d=e")
+	const notUTF8 = "line 1: the text is not UTF-8: save the file again, and choose UTF-8 as its encoding"
+	s.MustFail(t, "Error: Invalid value of user.a on stdin: "+notUTF8+"\n", "Gr\xf6\xdfe", "config", "set", "user.a=-")
 }
 
 // A failed command in a pipeline produces empty input, which must not erase the object.
