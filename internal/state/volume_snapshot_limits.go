@@ -48,7 +48,8 @@ func (tx *readTx) permitSnapshots(project, pool string, size int64, n int) error
 	}})
 	if err != nil {
 		return api.AsError(err).
-			WithHint("each snapshot counts with the full size of its disk, %s; delete snapshots, or ask an administrator to raise the limit", textfmt.TruncatedSize(size))
+			WithHint("each snapshot counts with the full size of its disk, %s; delete snapshots, or ask an administrator to raise the limit",
+				textfmt.TruncatedSize(size))
 	}
 	return nil
 }
@@ -77,9 +78,11 @@ func (tx *readTx) checkSnapshotBounds(p Subject, rows, bytes int) error {
 	case snapshotTable.size(tx.counts)+rows > snapshotTable.limit:
 		err = api.Errorf(api.TooMany, "There are %d snapshots, which is the limit", MaxAllSnapshots)
 	case total.bytes+bytes > MaxSnapshotBytes:
-		err = api.Errorf(api.TooLarge, "The configuration in the snapshots of %s would exceed %s", p, textfmt.TruncatedSize(MaxSnapshotBytes))
+		err = api.Errorf(api.TooLarge, "The configuration in the snapshots of %s would exceed %s",
+			p, textfmt.TruncatedSize(MaxSnapshotBytes))
 	case tx.counts.snapshotBytes+bytes > MaxAllSnapshotBytes:
-		err = api.Errorf(api.TooLarge, "The configuration in all snapshots would exceed %s", textfmt.TruncatedSize(MaxAllSnapshotBytes))
+		err = api.Errorf(api.TooLarge, "The configuration in all snapshots would exceed %s",
+			textfmt.TruncatedSize(MaxAllSnapshotBytes))
 	default:
 		return nil
 	}

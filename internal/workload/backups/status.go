@@ -240,7 +240,8 @@ func RepositoryProblems(view *state.View, r *state.BackupRepository, now time.Ti
 		add(m.Failure == "" && isOverdue(setting(r, schema.RepositoryMaintenance), r.ID, m.LastRun, now.Add(-24*time.Hour)),
 			"its maintenance is overdue")
 		if late := overdueImages(view, r, now); len(late) > 0 {
-			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause", textfmt.Count(len(late), "image"), late[0].Fingerprint)
+			add(true, "it lacks %s, such as %.12s; incus backup create --all shows the cause",
+				textfmt.Count(len(late), "image"), late[0].Fingerprint)
 		}
 	}
 	isUnsaved := func(i *state.Image) bool { return r.IsDefault() && !view.HasRecordedBackup(r, i.Fingerprint) }

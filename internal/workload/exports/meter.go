@@ -31,6 +31,7 @@ func (m *meter) add(n int) {
 	m.bytes += int64(n)
 	if m.progress != nil && time.Since(m.shown) > progressInterval {
 		m.shown = time.Now()
-		m.progress(fmt.Sprintf("%s (%s/s)", textfmt.DecimalSize(m.bytes), textfmt.DecimalSize(float64(m.bytes)/m.shown.Sub(m.begun).Seconds())))
+		m.progress(fmt.Sprintf("%s (%s/s)",
+			textfmt.DecimalSize(m.bytes), textfmt.DecimalSize(float64(m.bytes)/m.shown.Sub(m.begun).Seconds())))
 	}
 }

@@ -244,7 +244,8 @@ func errDataLoss(i *state.Instance, data []rootdiff.Change) error {
 		}
 	}
 	if len(movable) > 0 {
-		steps = append(steps, fmt.Sprintf("to move them into volumes: incus persist %s %s", commandTarget(i), textfmt.ShellWords(movable...)))
+		steps = append(steps,
+			fmt.Sprintf("to move them into volumes: incus persist %s %s", commandTarget(i), textfmt.ShellWords(movable...)))
 	}
 	steps = append(steps, "to drop them: add --discard, or list their paths in "+api.ApplicationDisposableKey)
 	list := listChanges(data, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q (%s)", c.Path, c.Reason) })

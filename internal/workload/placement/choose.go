@@ -210,7 +210,8 @@ func (req *Request) lack(c *Candidate) string {
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.Disk)) {
 		if pool := c.Capacity.Pools[name]; pool.lacks(req.Disk[name]) && c.ID != req.Holder {
-			return fmt.Sprintf("not enough space in storage pool %q: %s free, %s needed", name, textfmt.Size(pool.Free), textfmt.Size(req.Disk[name]))
+			return fmt.Sprintf("not enough space in storage pool %q: %s free, %s needed",
+				name, textfmt.Size(pool.Free), textfmt.Size(req.Disk[name]))
 		}
 	}
 	return ""
