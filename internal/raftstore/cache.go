@@ -6,12 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-const (
-	// cacheBytes is how much of the log is kept in memory.
-	cacheBytes = 512 << 10
-	// appendBytes is how much of the log is sent to a member in one message.
-	appendBytes = 4 << 20
-)
+// cacheBytes is how much of the log is kept in memory.
+const cacheBytes = 512 << 10
 
 // logCache keeps the newest entries in memory, because they are read right after they were written: to send them to
 // the followers, and to apply them. It holds up to cacheBytes, or a single entry that is larger.
@@ -77,17 +73,3 @@ func (c *logCache) DeleteRange(from, to uint64) error {
 }
 
 func (c *logCache) clear() { c.logs, c.bytes = nil, 0 }
-
-// limitEntries returns as many of the entries as are sent in one message: the first one, and those after it that fit into
-// appendBytes together with it. Raft itself counts entries, up to 64 in a message, and one entry may have some
-// megabytes. Raft sends the remaining entries after the answer.
-func limitEntries(entries []*raft.Log) []*raft.Log {
-	size := 0
-	for i, l := range entries {
-		size += len(l.Data)
-		if size > appendBytes && i > 0 {
-			return entries[:i]
-		}
-	}
-	return entries
-}

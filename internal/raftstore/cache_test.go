@@ -78,14 +78,3 @@ func TestCacheHasTheNewestEntriesAndBoundedBytes(t *testing.T) {
 		t.Error("the cache does not follow a gap")
 	}
 }
-
-func TestMessageHasBoundedBytes(t *testing.T) {
-	for _, tt := range []struct{ size, want int }{{100, 64}, {appendBytes / 4, 4}, {appendBytes / 2, 2}, {appendBytes + 1, 1}} {
-		if got := len(limitEntries(entries(1, 64, tt.size))); got != tt.want {
-			t.Errorf("of entries with %d bytes %d are sent at once, want %d", tt.size, got, tt.want)
-		}
-	}
-	if got := limitEntries(nil); len(got) != 0 {
-		t.Errorf("a heartbeat has %d entries", len(got))
-	}
-}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"incusd/internal/raftstore/raftguard"
 	"incusd/internal/state"
 )
 
@@ -27,7 +28,7 @@ func TestLogBehindASnapshotIsBoundedByNumberAndBytes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			store := newTestLog(t, entries(1, 100, tt.size))
 			snapshots := &snapshots{}
-			snapshots.last.Store(&tt.snapshot)
+			snapshots.last.Set(raftguard.Extent{Index: tt.snapshot.index, Bytes: tt.snapshot.bytes})
 			log := &trailingLog{LogStore: store, entries: 50, snapshots: snapshots}
 			if err := log.DeleteRange(1, 100-rawTail); err != nil {
 				t.Fatal(err)
@@ -63,7 +64,7 @@ func TestSnapshotThatTheLogDoesNotGoOnFromIsDropped(t *testing.T) {
 		if err := sink.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.newestExtent(); got != (extent{index: index, term: 1, bytes: index}) {
+		if got := s.last.Get(); got != (raftguard.Extent{Index: index, Term: 1, Bytes: index}) {
 			t.Errorf("the newest snapshot is %+v", got)
 		}
 	}

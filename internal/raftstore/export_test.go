@@ -164,7 +164,7 @@ func (s *Store) SendTimeoutNow(id string) error {
 // SetVote changes the candidate of this member's last vote.
 func (s *Store) SetVote(t testing.TB, id string) {
 	t.Helper()
-	if err := s.disk.db.Set(keyVoteCandidate, []byte(id)); err != nil {
+	if err := s.disk.db.Set([]byte("LastVoteCand"), []byte(id)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -172,7 +172,8 @@ func (s *Store) SetVote(t testing.TB, id string) {
 // RequestVoteAsSuccessor asks for a vote that a member gives although it has a leader.
 func (s *Store) RequestVoteAsSuccessor(id string, term uint64) {
 	request := raft.RequestVoteRequest{
-		RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: s.LastIndex(), LastLogTerm: s.lastTerm(), LeadershipTransfer: true,
+		RPCHeader: rpcHeader(s.cfg.ID), Term: term, LastLogIndex: s.LastIndex(), LastLogTerm: s.guard().LastTerm(),
+		LeadershipTransfer: true,
 	}
 	_ = s.transport.RequestVote(raft.ServerID(id), raft.ServerAddress(id), &request, &raft.RequestVoteResponse{})
 }

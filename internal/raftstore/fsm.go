@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/internal/base/wait"
+	"incusd/internal/raftstore/raftguard"
 	"incusd/internal/state"
 )
 
@@ -199,9 +200,7 @@ func (f *fsm) wait(ctx context.Context, index uint64) error {
 type snapshot struct{ view *state.View }
 
 func (s snapshot) Persist(sink raft.SnapshotSink) error {
-	if own, ok := sink.(*extentSink); ok {
-		own.local = true
-	}
+	raftguard.MarkLocal(sink)
 	if err := s.view.Persist(sink); err != nil {
 		sink.Cancel()
 		return err

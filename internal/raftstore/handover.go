@@ -15,10 +15,7 @@ import (
 )
 
 // A handover follows section 3.10 of the Raft dissertation: the leader stops appending, waits until the successor has its whole
-// log, and tells it to campaign at once.
-//
-// The library's LeadershipTransfer does the same, but is never called. If the successor's replication is blocked, it can leave
-// a flag set for good, with which this member refuses all entries whenever it leads (hashicorp/raft#696).
+// log, and tells it to campaign at once. It replaces the library's LeadershipTransfer; see package raftguard.
 
 // These are the keys of Store.locks. A handover holds both, in this order.
 const (
@@ -156,18 +153,6 @@ func (s *Store) awaitSuccessor(ctx context.Context, wanted []string) (string, er
 			return "", errStopped
 		}
 	}
-}
-
-// admitTimeoutNow refuses a request to campaign that has arrived late. The request has no term, and the library always obeys it,
-// even as the leader or without a vote.
-func (s *Store) admitTimeoutNow(req *raft.TimeoutNowRequest) error {
-	if _, leader := s.raft.LeaderWithID(); leader != raft.ServerID(req.ID) {
-		return errors.New("the sender is not this member's leader")
-	}
-	if !slices.Contains(s.voters(), s.cfg.ID) {
-		return errors.New("this member is not a voter")
-	}
-	return s.watchdog.mayCampaign()
 }
 
 // Handover gives leadership to another voter that is up to date, if this member leads and there is one. A planned

@@ -47,12 +47,6 @@ func (t *transport) hastenRetry(id string) {
 	}
 }
 
-// SetHeartbeatHandler implements raft.Transport. It discards Raft's fast path, which changes the term outside the main
-// goroutine, so that a deposed leader can append entries in its successor's term (hashicorp/raft#695).
-func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(t.receiveHeartbeat)
-}
-
 // receiveHeartbeat passes a heartbeat to Raft's main goroutine.
 //
 // That goroutine also writes the log. If the response waited for it, every write that outlasts the lease would depose

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"incusd/internal/base/durable"
+	"incusd/internal/raftstore/raftguard"
 	"incusd/internal/state"
 )
 
@@ -73,7 +74,7 @@ func (c *Copy) readLog(d *disk) error {
 	if err != nil {
 		return err
 	}
-	if d.contradicts(c.Extent.Compacted, c.LastTerm) {
+	if raftguard.Contradicts(d.readEntry, c.Extent.Compacted, c.LastTerm) {
 		last = 0 // the member was stopped before dropSuperseded
 	}
 	for i := c.Extent.Compacted + 1; i <= last; i++ {

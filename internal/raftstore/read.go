@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/wait"
+	"incusd/internal/raftstore/raftguard"
 	"incusd/internal/state"
 )
 
@@ -403,9 +403,7 @@ func (s *Store) confirmTerm(ctx context.Context, term uint64) error {
 
 // confirmTermBy does the same with the given voters, of which this member is one.
 func (s *Store) confirmTermBy(ctx context.Context, term uint64, voters []string) error {
-	others := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == s.cfg.ID })
-	need := len(voters) / 2 // besides this member, which leads and so has a vote
-	if need > 0 {
+	if others, need := raftguard.Confirmers(s.cfg.ID, voters); need > 0 {
 		if err := s.askTerms(ctx, others, term, need); err != nil {
 			return err
 		}

@@ -7,12 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
-
-	"incusd/internal/base/collect"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"incusd/internal/base/collect"
+	"incusd/internal/raftstore/raftguard"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 type snapshots struct {
 	*raft.FileSnapshotStore
 	dir  string
-	last atomic.Pointer[extent]
+	last raftguard.NewestSnapshot
 
 	spares *spares
 	// diskFull, if set, reports whether new snapshots have to be written into the spares.
@@ -36,8 +36,8 @@ type snapshots struct {
 	readers   int // of open snapshots
 }
 
-// An extent says what a snapshot has: everything up to the entry with an index and term, in that many bytes.
-type extent struct{ index, term, bytes uint64 }
+// An extent is what compaction needs to know of a snapshot: the index of its last entry, and its size.
+type extent struct{ index, bytes uint64 }
 
 // room returns how many bytes of the log are kept beside the snapshot; see compact.go.
 func (e extent) room() uint64 { return max(e.bytes, minLogBytes) }
@@ -45,10 +45,8 @@ func (e extent) room() uint64 { return max(e.bytes, minLogBytes) }
 // newestExtent returns the extent of the newest snapshot that was written or read since the start; zero if there was
 // none.
 func (s *snapshots) newestExtent() extent {
-	if e := s.last.Load(); e != nil {
-		return *e
-	}
-	return extent{}
+	e := s.last.Get()
+	return extent{index: e.Index, bytes: e.Bytes}
 }
 
 func snapshotDir(databaseDir string) string { return filepath.Join(databaseDir, "snapshots") }
@@ -94,7 +92,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	if err != nil {
 		return nil, err
 	}
-	return &extentSink{SnapshotSink: sink, store: s, extent: extent{index: index, term: term}}, nil
+	return s.last.Track(sink, index, term), nil
 }
 
 func (s *snapshots) createSink(meta raft.SnapshotMeta, trans raft.Transport) (raft.SnapshotSink, error) {
@@ -108,37 +106,6 @@ func (s *snapshots) createSink(meta raft.SnapshotMeta, trans raft.Transport) (ra
 		return nil, err
 	}
 	return &cleanupSink{SnapshotSink: sink, dir: filepath.Join(s.dir, sink.ID()+tmpSuffix)}, nil
-}
-
-// extentSink makes a finished snapshot the store's newest extent.
-type extentSink struct {
-	raft.SnapshotSink
-	store  *snapshots
-	local  bool // this member has taken the snapshot, and not received it
-	extent extent
-}
-
-func (s *extentSink) Write(p []byte) (int, error) {
-	n, err := s.SnapshotSink.Write(p)
-	s.extent.bytes += uint64(n)
-	return n, err
-}
-
-// Close fails for a local snapshot if a later one has arrived from the leader. Raft would otherwise take the one that was finished
-// last for the newest (hashicorp/raft#248).
-func (s *extentSink) Close() error {
-	if err := s.SnapshotSink.Close(); err != nil {
-		return err
-	}
-	for {
-		last := s.store.last.Load()
-		if s.local && last != nil && last.index > s.extent.index {
-			return errors.New("a later snapshot has superseded this one")
-		}
-		if s.store.last.CompareAndSwap(last, &s.extent) {
-			return nil
-		}
-	}
 }
 
 // cleanupSink is a snapshot that is being written in the directory dir. The directory is renamed when the snapshot is
@@ -174,7 +141,7 @@ func (s *snapshots) newest() (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, damaged("snapshot %s: %v", list[0].ID, err)
 	}
-	s.last.Store(&extent{index: meta.Index, term: meta.Term, bytes: uint64(meta.Size)})
+	s.last.Set(raftguard.Extent{Index: meta.Index, Term: meta.Term, Bytes: uint64(meta.Size)})
 	return meta, rc, nil
 }
 

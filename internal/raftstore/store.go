@@ -15,6 +15,7 @@ import (
 	"incusd/api"
 	"incusd/internal/base/lock"
 	"incusd/internal/base/wait"
+	"incusd/internal/raftstore/raftguard"
 	"incusd/internal/state"
 )
 
@@ -162,7 +163,7 @@ func (s *Store) start() error {
 		LogStore: s.logs, entries: max(s.cfg.SnapshotEvery/2, 1), snapshots: s.disk.snapshots,
 		short: &s.reserve.short,
 	}
-	stable := &voteOrder{StableStore: &failStopStable{StableStore: persistentStable{s.disk.db, s.persistTerm}, fail: s.fail}}
+	stable := &raftguard.VoteOrder{StableStore: &failStopStable{StableStore: persistentStable{s.disk.db, s.persistTerm}, fail: s.fail}}
 	conf, notify := s.raftConfig()
 	err := s.runIsolated(func() (err error) {
 		if s.cfg.Create && s.cfg.Bootstrap {
@@ -217,6 +218,11 @@ func (s *Store) runIsolated(f func() error) error {
 		return *reason
 	}
 	return err
+}
+
+// guard returns this member as the guards against the faults of hashicorp/raft see it.
+func (s *Store) guard() raftguard.Member {
+	return raftguard.Member{ID: s.cfg.ID, Raft: s.raft, Log: s.logs, Snapshot: &s.disk.snapshots.last, HasApplied: s.hasApplied}
 }
 
 // commitRepeat is how often a leader repeats what is committed. notifyPeers tells the others at once, so the

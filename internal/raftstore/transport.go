@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -13,6 +14,7 @@ import (
 
 	"incusd/internal/base/collect"
 	"incusd/internal/base/wait"
+	"incusd/internal/raftstore/raftguard"
 	"incusd/internal/state"
 )
 
@@ -26,11 +28,10 @@ import (
 //   - It extends the leader's lease to the election timeout; see vouchesFor.
 //   - It finds entries of a second leader in the same term; see checkEntries.
 //   - It tells this member's Raft of a commit without waiting for the next round of replication; see inject.
-//   - It keeps an election possible during a change of the voters; see admitCandidate and withholdDemotion.
 //   - It withholds the messages of a leader that has given up; see watchdog.
-//   - It reconciles requests with the snapshot that this member has; see install.go.
+//   - It calls the guards against the faults of hashicorp/raft; see package raftguard.
 type transport struct {
-	*raft.NetworkTransport
+	raftguard.NoFastPath
 	store   *Store
 	streams *streamLayer
 	consume chan raft.RPC
@@ -72,10 +73,11 @@ func newTransport(s *Store) *transport {
 		peers:      make(map[string]*peerContact),
 		answered:   make(chan struct{}, 1),
 	}
+	t.Receive = t.receiveHeartbeat
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:          t.streams,
 		MaxPool:         3,
-		MaxRPCsInFlight: 1, // no pipelining: it gains nothing here, and every answer is seen
+		MaxRPCsInFlight: raftguard.MaxRPCsInFlight, // also, AppendEntries sees every answer
 		Timeout:         s.cfg.Timing.Call,
 		Logger:          newRaftLog(s.cfg.Logger),
 	})
@@ -109,11 +111,11 @@ func (t *transport) admit(rpc *raft.RPC) bool {
 	case *raft.InstallSnapshotRequest:
 		return s.admitSnapshot(rpc, req)
 	case *raft.TimeoutNowRequest:
-		refusal = s.admitTimeoutNow(req)
+		refusal = cmp.Or(s.guard().AdmitTimeoutNow(req), s.watchdog.mayCampaign())
 	case *raft.RequestPreVoteRequest:
-		s.admitCandidate(&req.RPCHeader)
+		s.guard().AdmitCandidate(&req.RPCHeader)
 	case *raft.RequestVoteRequest:
-		s.admitCandidate(&req.RPCHeader)
+		s.guard().AdmitCandidate(&req.RPCHeader)
 	}
 	if refusal != nil {
 		rpc.Respond(nil, refusal)
@@ -125,7 +127,7 @@ func (s *Store) admitAppend(req *raft.AppendEntriesRequest) error {
 	if err := s.checkEntries(req); err != nil {
 		return err
 	}
-	s.skipSnapshotted(req)
+	s.guard().SkipSnapshotted(req)
 	return s.admitEntries(req.Entries)
 }
 
@@ -156,10 +158,10 @@ func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, args *
 	if err := t.maySend(args.Term); err != nil {
 		return err
 	}
-	if err := t.store.withholdDemotion(string(id), args); err != nil {
+	if err := t.store.guard().WithholdDemotion(string(id), args, t.store.awaitCommit); err != nil {
 		return err
 	}
-	limitRequest(args, t.store.ahead.safe())
+	raftguard.LimitRequest(args, t.store.ahead.safe())
 	if isHeartbeat(args) {
 		t.pace(string(id), args.Term)
 		return t.sendHeartbeat(string(id), args, resp)
@@ -175,6 +177,13 @@ func (t *transport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, args *
 		t.awaitBatch(string(id)) // Raft builds the next request when this call returns
 	}
 	return nil
+}
+
+// awaitCommit reports whether the entry at index is applied here within an election timeout.
+func (s *Store) awaitCommit(index uint64) bool {
+	ctx, cancel := context.WithTimeout(s.ctx, s.timing().Election)
+	defer cancel()
+	return s.fsm.wait(ctx, index) == nil
 }
 
 // exchange sends a request, and records its answer.
@@ -196,27 +205,15 @@ func (t *transport) exchange(id string, args *raft.AppendEntriesRequest, resp *r
 	return nil
 }
 
-// maySend fails unless this member still leads in the term of a request that Raft has built. The goroutines of a term outlive it
-// by one request, which they fill from the log and the snapshots of a later term. A receiver whose data are of a later term than
-// its own seems to have lost its votes, and does not start again.
+// maySend fails unless this member still leads in term, and has not given up.
 func (t *transport) maySend(term uint64) error {
-	switch {
-	case !t.store.leads(term):
-		return raft.ErrLeadershipLost
-	case t.store.watchdog.abdicated.Load() == term:
+	if err := t.store.guard().MaySend(term); err != nil {
+		return err
+	}
+	if t.store.watchdog.abdicated.Load() == term {
 		return errAbdicated
 	}
 	return nil
-}
-
-// limitRequest bounds the size of a request, and its commit index by durable, the last index on the leader's disk. It
-// also bounds the commit index by the last entry sent: Raft commits up to the end of the follower's log, which may
-// differ from the leader's beyond that entry.
-//
-// The request is modified in place, because Raft reads from it which entries were replicated.
-func limitRequest(req *raft.AppendEntriesRequest, durable uint64) {
-	req.Entries = limitEntries(req.Entries)
-	req.LeaderCommitIndex = min(req.LeaderCommitIndex, durable, req.PrevLogEntry+uint64(len(req.Entries)))
 }
 
 // withEntryBefore adds the entry before the new ones to the first message that a peer accepts in this term. Raft
@@ -324,11 +321,6 @@ func (t *transport) beginTerm() {
 	for _, c := range t.peers {
 		c.match, c.answers = 0, nil
 	}
-}
-
-// AppendEntriesPipeline implements raft.Transport.
-func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
-	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
 func isHeartbeat(args *raft.AppendEntriesRequest) bool {

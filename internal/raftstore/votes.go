@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 
@@ -110,7 +109,4 @@ func (s *Store) changeServers(ctx context.Context, act string, begin func() raft
 }
 
 // voters returns the IDs of the members that vote by Raft's latest configuration.
-func (s *Store) voters() []string {
-	voters := collect.Filter(s.servers(), func(srv state.Server) bool { return srv.Voter })
-	return collect.Map(voters, func(srv state.Server) string { return srv.ID })
-}
+func (s *Store) voters() []string { return s.guard().Voters() }

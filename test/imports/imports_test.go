@@ -28,6 +28,8 @@ var isolated = map[string][]string{
 	"cmd/incusd/internal/early":        {"internal/host/runtime/consolelog", "internal/host/runtime/inside"},
 	"internal/host/runtime/consolelog": {},
 	"internal/host/runtime/inside":     {"internal/base/collect"},
+	// It knows only the Raft library.
+	"internal/raftstore/raftguard": {},
 	// Other programs import them.
 	"api":    {},
 	"client": {"api", "internal/shared/endorsement", "internal/shared/pathmtu"},
@@ -36,7 +38,9 @@ var isolated = map[string][]string{
 // confined has the libraries that only these packages may import.
 var confined = map[string][]string{
 	// The last two name the interface of Raft's log, and nothing else: see TestRaftStaysInTheStore.
-	"github.com/hashicorp/raft":           {"internal/raftstore", "internal/daemon", "internal/clustertest"},
+	"github.com/hashicorp/raft": {
+		"internal/raftstore", "internal/raftstore/raftguard", "internal/daemon", "internal/clustertest",
+	},
 	"github.com/hashicorp/raft-boltdb/v2": {"internal/raftstore"},
 	"go.etcd.io/bbolt":                    {"internal/localstore", "internal/raftstore"},
 	"github.com/hashicorp/go-memdb":       {"internal/state"},
@@ -174,7 +178,7 @@ func TestRaftStaysInTheStore(t *testing.T) {
 	const lib, name = "github.com/hashicorp/raft", "LogStore"
 	all := packages(t)
 	for _, path := range confined[lib] {
-		if path == "internal/raftstore" {
+		if strings.HasPrefix(path, "internal/raftstore") {
 			continue
 		}
 		for _, file := range all[path].GoFiles {
