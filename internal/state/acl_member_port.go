@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/hashicorp/go-memdb"
 
@@ -29,13 +30,18 @@ type memberPort struct {
 
 func (b RelayBypass) describeAtMember(i *Instance) (cause, next string) {
 	port := fmt.Sprintf("Proxy device %q of", b.Device)
-	if b.kind == byForward {
+	next = "publish the port with a floating forward on an overlay, or limit the rule to other ports or sources"
+	switch b.kind {
+	case byForward:
 		port = fmt.Sprintf("The forward %s to", b.listen)
+	case byUnknownTarget:
+		port = fmt.Sprintf("The forward %s to an unknown NIC that may belong to", b.listen)
+		next = "set that address as ipv4.address or ipv6.address of the NIC that has it; or " + next
 	}
 	cause = fmt.Sprintf("%s instance %q in project %q listens on one member's own address, ", port, i.Name, i.Project) +
 		"where containers of other members arrive with their member's address, " +
 		fmt.Sprintf("and bypass the rule of network ACL %q for the source %.80q", b.ACL, b.rule.Source)
-	return cause, "publish the port with a floating forward on an overlay, or limit the rule to other ports or sources"
+	return cause, next
 }
 
 // A bypassFinder finds the bypasses of instances in one view, which must not change meanwhile. It computes what the instances have
@@ -46,6 +52,8 @@ type bypassFinder struct {
 	subnets func() []natSubnet
 	// targets caches the results of targetsOn by network ID.
 	targets map[string]map[netip.Addr][]forwardedService
+	// configured caches the addresses of isConfigured by member ID.
+	configured map[string]map[bridgeAddress]bool
 }
 
 // A forwardedService is a service that a forward of one member leads to.
@@ -55,18 +63,8 @@ type forwardedService struct {
 }
 
 func newBypassFinder(v *View) *bypassFinder {
-	return &bypassFinder{view: v, hosts: lazily(v.containerHosts), subnets: lazily(func() []natSubnet { return natSubnets(v.txn) })}
-}
-
-// lazily returns a function that calls compute at most once.
-func lazily[T any](compute func() T) func() T {
-	var value T
-	return func() T {
-		if compute != nil {
-			value, compute = compute(), nil
-		}
-		return value
-	}
+	subnets := func() []natSubnet { return natSubnets(v.txn) }
+	return &bypassFinder{view: v, hosts: sync.OnceValue(v.containerHosts), subnets: sync.OnceValue(subnets)}
 }
 
 // memberBypasses returns the rules on containers that do not hold at the memberPorts of an instance with these expanded devices.
@@ -94,13 +92,16 @@ func (v *View) containerHosts() []*Member {
 	return slices.DeleteFunc(membersIn(v.txn, MemberActive), func(m *Member) bool { return v.IsWitness(m.ID) })
 }
 
-// memberPorts returns those of a NIC. The state does not know which NIC has a DHCP lease of an ordinary bridge, so a forward to one
-// counts for none.
+// memberPorts returns those of a NIC.
 func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]string, nic string, bridge *Entity) (all []memberPort) {
 	var own []netip.Addr
 	for _, family := range families {
-		if a := f.view.bridgedNIC(i, nic, devices[nic], bridge, family).Address; a.IsValid() {
-			own = append(own, a)
+		known := f.view.bridgedNIC(i, nic, devices[nic], bridge, family)
+		if known.Address.IsValid() {
+			own = append(own, known.Address)
+		}
+		if !bridge.IsOverlay() {
+			all = append(all, f.leasedPorts(i.MemberID, bridge, known, family)...)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -120,6 +121,43 @@ func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]st
 		}
 	}
 	return all
+}
+
+// leasedPorts returns the forwards to the lease of a NIC on an ordinary bridge. A NIC without a configured address also gets those
+// to an address that no NIC is known to have had, such as a DHCPv6 lease or one that a guest has chosen.
+func (f *bypassFinder) leasedPorts(member string, bridge *Entity, nic BridgedNIC, of family) (all []memberPort) {
+	targets := f.targetsOn(bridge)
+	for _, address := range slices.SortedFunc(maps.Keys(targets), netip.Addr.Compare) {
+		for _, t := range targets[address] {
+			if t.forward.MemberID != member || address.Is4() != (of == ipv4) || address == nic.Address {
+				continue
+			}
+			lessee, isLeased := t.forward.Lessees[address.String()]
+			_, isReserved := t.forward.Reserved[address.String()]
+			switch {
+			case isLeased && lessee == nic.HWAddr:
+				all = append(all, memberPort{byForward, nic.Device, t.forward.Listen, t.service})
+			case isLeased || isReserved || nic.Address.IsValid() || !f.view.Has(FeatureLeasedTargets):
+			case !f.isConfigured(bridge, member, address):
+				all = append(all, memberPort{byUnknownTarget, nic.Device, t.forward.Listen, t.service})
+			}
+		}
+	}
+	return all
+}
+
+// isConfigured reports whether the state knows a NIC with an address on a member's own bridge.
+func (f *bypassFinder) isConfigured(bridge *Entity, member string, address netip.Addr) bool {
+	if _, ok := f.configured[member]; !ok {
+		known := map[bridgeAddress]bool{}
+		for _, i := range f.view.InstancesOn(member) {
+			for _, at := range bridgeAddressesOf(f.view.txn, i) {
+				known[at.bridgeAddress] = true
+			}
+		}
+		collect.Put(&f.configured, member, known)
+	}
+	return f.configured[member][bridgeAddress{bridge.ID, member, address.String()}]
 }
 
 // targetsOn returns the services on a bridge that forwards of one member lead to, by address.

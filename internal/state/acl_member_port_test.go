@@ -80,6 +80,60 @@ func TestMemberPortIsRefusedInEveryOrder(t *testing.T) {
 	w.rejectedWith(memberPortText, KindEntityUpdate, w.bridgeUpdate("ipv4.nat=true"))
 }
 
+// withLeasingContainers returns a cluster with an ordinary bridge. On one member, c1 and c2 have no configured address, and c3 has one.
+func withLeasingContainers(t *testing.T) *world {
+	w := withOverlay(t, "bridge.mode=", "ipv4.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf()})
+	w.launchOnBridge(1, "id1", ACLsKey+"=web")
+	w.launchOnBridge(2, "id1")
+	w.launchOnBridge(3, "id1", "ipv4.address=10.0.0.3")
+	return w
+}
+
+func TestForwardToALeaseIsRefusedBesideARuleOfItsLessee(t *testing.T) {
+	const rule = "action=reject source=10.0.0.0/24"
+	for name, c := range map[string]struct{ member, target, lessee, refusal string }{
+		"the lease of the container":     {"id1", "10.0.0.51", macOf(1), `forward 192.0.2.50 to instance "c1"`},
+		"the lease of its neighbor":      {"id1", "10.0.0.52", macOf(2), ""},
+		"a neighbor's static address":    {"id1", "10.0.0.3", "", ""},
+		"an address of no known NIC":     {"id1", "10.0.0.99", "", `unknown NIC that may belong to instance "c1"`},
+		"the bridge of the other member": {"id2", "10.0.0.51", "", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			create := ForwardCreate{forwardOf(c.member, "192.0.2.50", "tcp 80 "+c.target)}
+			if c.lessee != "" {
+				create.Forward.Lessees = map[string]string{c.target: c.lessee}
+			}
+			ruleFirst, forwardFirst := withLeasingContainers(t), withLeasingContainers(t)
+			ruleFirst.must(ACLs.Command("update"), ruleFirst.ingressUpdate(rule))
+			forwardFirst.must(KindForwardCreate, create)
+			if c.refusal == "" {
+				ruleFirst.must(KindForwardCreate, create)
+				forwardFirst.must(ACLs.Command("update"), forwardFirst.ingressUpdate(rule))
+				return
+			}
+			ruleFirst.rejectedWith(c.refusal, KindForwardCreate, create)
+			forwardFirst.rejectedWith(c.refusal, ACLs.Command("update"), forwardFirst.ingressUpdate(rule))
+		})
+	}
+}
+
+func TestReportedLesseeRevealsABypassAndSurvivesAnUpdate(t *testing.T) {
+	w := withLeasingContainers(t)
+	report := ForwardReserve{NetworkID: "br0", MemberID: "id1", Address: "10.0.0.52", Project: "default", HWAddr: macOf(2)}
+	w.forward("id1", "192.0.2.50", "tcp 80 10.0.0.52")
+	w.must(KindForwardReserve, report)
+	w.must(ACLs.Command("update"), w.ingressUpdate("action=reject source=10.0.0.0/24"))
+
+	report.HWAddr = macOf(1)
+	w.must(KindForwardReserve, report)
+	stored := w.s.View().Forwards("br0")[0]
+	w.must(KindForwardUpdate, ForwardUpdate{forwardOf("id1", "192.0.2.50", "tcp 80 10.0.0.52", "tcp 81 10.0.0.3"), stored.Hash()})
+	if got := w.s.View().RelayBypasses(w.instance("i1")); len(got) != 1 || got[0].kind != byForward {
+		t.Errorf("the bypasses are %+v", got)
+	}
+}
+
 func TestMemberPortOfASingleServerStaysAfterAJoin(t *testing.T) {
 	w := newCluster(t)
 	w.createBridge("ipv4.address=10.0.0.1/24", "ipv4.nat=true")

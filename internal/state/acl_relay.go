@@ -31,6 +31,8 @@ const (
 	byRelay bypassKind = iota
 	byNATProxy
 	byForward
+	// byUnknownTarget is for a forward to an address that the NIC may have; see leasedPorts.
+	byUnknownTarget
 )
 
 // Describe returns the cause and the remedy of a bypass.
@@ -186,7 +188,7 @@ func (tx *transaction) permitRelays(i *Instance, before, after *bypassFinder) er
 		had, returns = before.bypasses(former), former.MemberID != i.MemberID
 	}
 	for _, b := range has {
-		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) || returns && b.kind == byForward {
+		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) || returns && (b.kind == byForward || b.kind == byUnknownTarget) {
 			continue
 		}
 		if b.kind != byRelay && tx.createsEntity() { // an unrelated instance must not block a new network

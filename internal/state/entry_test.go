@@ -159,7 +159,7 @@ func samples() []sample {
 		{KindForwardCreate, 1, ForwardCreate{Forward: forward}},
 		{KindForwardUpdate, 1, ForwardUpdate{Forward: forward, Expect: "hash"}},
 		{KindForwardDelete, 1, ForwardDelete{Forward: forward.ForwardKey}},
-		{KindForwardReserve, 1, ForwardReserve{NetworkID: "e1", MemberID: "id1", Address: "10.0.0.2", Project: "web"}},
+		{KindForwardReserve, 1, ForwardReserve{NetworkID: "e1", MemberID: "id1", Address: "10.0.0.2", Project: "web", HWAddr: "10:66:6a:00:00:01"}},
 		{KindProfileCreate, 1, ProfileCreate{Profile: profile}},
 		{KindProfileUpdate, 1, ProfileUpdate{Profile: profile, Expect: "hash"}},
 		{KindProfileRename, 1, ProfileRename{Project: "web", Name: "p1", NewName: "p2"}},
@@ -350,6 +350,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case strings.HasPrefix(path, KindMemberActivate) && strings.HasSuffix(path, ".Failed"): // only a report sets it
 	case strings.HasSuffix(path, ".Forward.Reserved"): // commands ignore it
+	case strings.HasSuffix(path, ".Forward.Lessees"): // it is newer than the golden files
 	case strings.HasSuffix(path, ".scheduledPart"): // it is not encoded
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)

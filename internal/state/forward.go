@@ -26,6 +26,9 @@ type Forward struct {
 	// Reserved maps the targets that a NIC has leased or given up to that NIC's project. Commands ignore it in their bodies.
 	// Command version 4 introduced it.
 	Reserved map[string]string `json:"reserved,omitempty"`
+	// Lessees maps the targets that are DHCP leases of an ordinary bridge to the MAC addresses that have them. A body adds to
+	// the stored ones. Command version 6 introduced it.
+	Lessees map[string]string `json:"lessees,omitempty"`
 }
 
 // A ForwardKey identifies a forward.
@@ -125,6 +128,10 @@ type ForwardCreate struct {
 	Forward Forward `json:"forward"`
 }
 
+func (b *ForwardCreate) requires() Feature {
+	return requiredIf(len(b.Forward.Lessees) > 0, FeatureLeasedTargets)
+}
+
 func applyForwardCreate(tx *transaction, b *ForwardCreate) (any, error) {
 	f, network, err := tx.checkNewForward(b.Forward)
 	if err != nil {
@@ -146,6 +153,10 @@ type ForwardUpdate struct {
 	Forward Forward `json:"forward"`
 	// Expect is Forward.Hash as the proposer saw it. The command is rejected with PreconditionFail if that has changed.
 	Expect string `json:"expect"`
+}
+
+func (b *ForwardUpdate) requires() Feature {
+	return requiredIf(len(b.Forward.Lessees) > 0, FeatureLeasedTargets)
 }
 
 func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {

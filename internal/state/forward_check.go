@@ -92,7 +92,7 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 	if f.Ports, err = forwardPorts(&f, listen, network, tx.keepsSharedTarget(&f)); err != nil {
 		return nil, nil, err
 	}
-	f.Reserved = tx.reservationsFor(&f)
+	tx.inheritTargets(&f)
 	return &f, network, tx.checkClusterPorts(&f, listen)
 }
 

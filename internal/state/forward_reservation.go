@@ -164,7 +164,7 @@ func (tx *transaction) retarget(f *Forward, from, to string) {
 			next.Ports[n].TargetAddress = to
 		}
 	}
-	next.Reserved = tx.reservationsFor(&next)
+	tx.inheritTargets(&next)
 	forwardTable.put(tx, &next)
 	if network, ok := entityTable.get(tx.Txn, primary, f.NetworkID); ok {
 		tx.emitForward(&next, network, "updated")
@@ -189,31 +189,49 @@ type ForwardReserve struct {
 	MemberID  string `json:"member_id"`
 	Address   string `json:"address"`
 	Project   string `json:"project"`
+	HWAddr    string `json:"hwaddr"`
 }
 
 func applyForwardReserve(tx *transaction, b *ForwardReserve) (any, error) {
 	if _, ok := projectOf(tx.Txn, b.Project); !ok {
 		return nil, api.Errorf(api.NotFound, "Project not found")
 	}
-	tx.reserve(bridgeAddress{b.NetworkID, b.MemberID, b.Address}, b.Project)
+	at := bridgeAddress{b.NetworkID, b.MemberID, b.Address}
+	tx.reserve(at, b.Project)
+	for _, f := range tx.forwardsAt(at) {
+		if f.Reserved[b.Address] == b.Project && f.Lessees[b.Address] != b.HWAddr {
+			next := *f
+			next.Lessees = collect.Merge(f.Lessees, map[string]string{b.Address: b.HWAddr})
+			forwardTable.put(tx, &next)
+		}
+	}
 	return nil, nil
 }
 
 // IsReserved reports whether a forward has the reservation already.
 func (v *View) IsReserved(b ForwardReserve) bool {
 	forwards := v.read().forwardsAt(bridgeAddress{b.NetworkID, b.MemberID, b.Address})
-	return slices.ContainsFunc(forwards, func(f *Forward) bool { return f.Reserved[b.Address] == b.Project })
+	return slices.ContainsFunc(forwards, func(f *Forward) bool {
+		return f.Reserved[b.Address] == b.Project && f.Lessees[b.Address] == b.HWAddr
+	})
 }
 
-// reservationsFor returns Forward.Reserved for a new or changed forward: what the stored ones have reserved of its targets.
-func (tx *readTx) reservationsFor(f *Forward) (reserved map[string]string) {
-	targets := f.Targets()
-	for _, other := range tx.forwardsAt(bridgeAddress{networkID: f.NetworkID, member: f.MemberID}) {
-		for _, text := range slices.Sorted(maps.Keys(other.Reserved)) {
-			if address, _ := netip.ParseAddr(text); slices.Contains(targets, address) {
-				collect.Put(&reserved, text, other.Reserved[text])
+// inheritTargets gives a new or changed forward what the stored ones know of its targets, and drops the lessees of other addresses.
+func (tx *readTx) inheritTargets(f *Forward) {
+	others, given := tx.forwardsAt(bridgeAddress{networkID: f.NetworkID, member: f.MemberID}), f.Lessees
+	f.Reserved, f.Lessees = nil, nil
+	for _, target := range f.Targets() {
+		address := target.String()
+		for _, other := range others {
+			if project, ok := other.Reserved[address]; ok {
+				collect.Put(&f.Reserved, address, project)
+			}
+			if mac, ok := other.Lessees[address]; ok {
+				collect.Put(&f.Lessees, address, mac)
 			}
 		}
+		if mac, ok := given[address]; ok {
+			collect.Put(&f.Lessees, address, mac)
+		}
 	}
-	return reserved
 }

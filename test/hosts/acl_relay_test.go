@@ -52,3 +52,20 @@ func TestRestoreKeepsARelayThatACopyCannotHave(t *testing.T) {
 	}
 	h.sh("incus snapshot restore web relay --diskonly", "")
 }
+
+func TestForwardToALeaseIsRefusedBesideARuleOnContainers(t *testing.T) {
+	one, two := twoMembers(t)
+	const rule = "deny ingress action=reject source=10.9.0.0/24"
+	one.sh(`incus network acl create deny; incus network acl rule add deny ingress action=allow; incus network acl rule add deny egress action=allow
+		incus network acl rule add `+rule+`
+		incus launch tiny web -n br0 -d eth0,security.acls=deny --target server2; incus launch tiny open -n br0 --target server2`, "")
+	web := one.addressOf("web")
+	one.addressOf("open")
+	two.sh(addPort+"192.0.2.102 tcp 81 open --create", "")
+	for _, target := range []string{"web", web} {
+		two.sh("! "+addPort+"192.0.2.102 tcp 80 "+target, `to instance "web".*one member's own address`)
+	}
+	one.sh("incus network acl rule remove "+rule+"; "+addPort+"192.0.2.102 tcp 80 web --target server2", "")
+	one.sh("! incus network acl rule add "+rule, `to instance "web".*one member's own address`)
+	one.sh("incus network acl rule add "+rule+" protocol=tcp destination_port=81", "")
+}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -46,7 +47,28 @@ func resolveNames(view *raftstore.View, ref Ref, key state.ForwardKey, put api.N
 			return f, err
 		}
 	}
+	f.Lessees = r.lessees(f.Targets())
 	return f, nil
+}
+
+// lessees returns Forward.Lessees, by which the command finds the ACLs at the targets.
+func (r *resolver) lessees(targets []netip.Addr) (all map[string]string) {
+	if len(targets) == 0 || r.network.IsOverlay() || !r.listen.Is4() || !r.view.Has(state.FeatureLeasedTargets) {
+		return nil
+	}
+	for _, lease := range r.leasesOn(r.key.MemberID) {
+		if address, err := netip.ParseAddr(lease.Address); err == nil && lease.Hwaddr != "" && slices.Contains(targets, address) {
+			collect.Put(&all, lease.Address, lease.Hwaddr)
+		}
+	}
+	return all
+}
+
+func (r *resolver) leasesOn(member string) []api.NetworkLease {
+	if r.leases == nil {
+		r.leases = r.ref.Leases(r.view)
+	}
+	return r.leases[member]
 }
 
 // resolve returns the address for a target. An instance name has neither dots nor colons, so no text is both a name and an
@@ -103,10 +125,7 @@ func (r *resolver) leaseOf(i *state.Instance, nic state.BridgedNIC) string {
 	if r.network.IsOverlay() || !r.listen.Is4() || nic.HWAddr == "" {
 		return ""
 	}
-	if r.leases == nil {
-		r.leases = r.ref.Leases(r.view)
-	}
-	for _, lease := range r.leases[i.MemberID] {
+	for _, lease := range r.leasesOn(i.MemberID) {
 		if address, err := netip.ParseAddr(lease.Address); err == nil && address.Is4() && lease.Hwaddr == nic.HWAddr {
 			return lease.Address
 		}

@@ -36,7 +36,7 @@ type Ref struct {
 	Project, Network, Listen string
 	// Target is the name of a member, or empty.
 	Target string
-	// Leases returns the network's DHCP leases by member ID. Create and Update need it for targets that are instance names.
+	// Leases returns the network's DHCP leases by member ID. Create and Update need it for the targets on an ordinary bridge.
 	Leases func(*raftstore.View) map[string][]api.NetworkLease
 }
 

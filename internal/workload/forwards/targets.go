@@ -67,7 +67,9 @@ func (r *Reconciler) reserveLeases(ctx context.Context, view *state.View, e *sta
 			if n < 0 || nic.Address.IsValid() {
 				continue
 			}
-			body := state.ForwardReserve{NetworkID: e.ID, MemberID: member, Address: targets[n].Address.String(), Project: i.Project}
+			body := state.ForwardReserve{
+				NetworkID: e.ID, MemberID: member, Address: targets[n].Address.String(), Project: i.Project, HWAddr: nic.HWAddr,
+			}
 			if view.IsReserved(body) {
 				continue
 			}
