@@ -76,7 +76,7 @@ func TestChangeThatDecidesStartsSurvivesAPowerCut(t *testing.T) {
 func TestUnloadedViewIsEmptyAndWakesItsWatchers(t *testing.T) {
 	opened := make(chan struct{})
 	view := raftstore.UnloadedView(opened)
-	if view.Loaded() || view.Cluster().Enabled || len(view.Members()) > 0 || view.Has(state.FeatureInstances) {
+	if view.Loaded() || view.Cluster().Enabled || len(view.Members()) > 0 || view.CommandVersion() != 0 {
 		t.Errorf("the view is loaded, or has content")
 	}
 	if !(&raftstore.View{View: state.New().View()}).Loaded() {

@@ -42,7 +42,7 @@ func (p *Project) aclRestriction(device map[string]string) *api.Error {
 
 // nicViolations returns the NICs of an inventory that break the restrictions of a project on ACLs and filters.
 func (tx *readTx) nicViolations(p *Project, h inventory) []violation {
-	if !p.restricted() || !tx.has(FeatureACLs) {
+	if !p.restricted() || !tx.has(featureACLs) {
 		return nil
 	}
 	var out []violation

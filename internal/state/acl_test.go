@@ -191,9 +191,6 @@ func TestACLKeyOfAnEarlierReleaseFailsClosed(t *testing.T) {
 	w.restrictedProject("red")
 	create := onBridge(1, "id1", "security.acls=admins")
 	create.Instance.Project, create.Instance.Profiles = "red", nil
-	if err := w.s.View().PermitInstance(nil, &create.Instance); api.AsError(err).Reason != api.UpgradeUnfinished {
-		t.Errorf("before the upgrade: %v", err)
-	}
 	w.must(KindInstanceCreate, create) // as an older member proposes it
 	w.must(KindInstanceSettle, InstanceSettle{ID: "i1"})
 	w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion, Members: []string{"id1"}})

@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 )
 
-// Networks and NICs refer to ACLs by name. Releases before FeatureACLs stored any name on a NIC, and refused to start the
+// Networks and NICs refer to ACLs by name. Releases before featureACLs stored any name on a NIC, and refused to start the
 // instance. Such a value is checked only when it changes, so that the instance can still be edited and moved; until then,
 // View.ACLPolicyOf fails for it.
 
@@ -102,7 +102,7 @@ func (tx *readTx) findACLs(project string, config map[string]string) ([]*ACL, *a
 
 // checkNetworkACLs rejects a network whose ACLs do not exist, or that cannot filter.
 func (tx *readTx) checkNetworkACLs(e *Entity) error {
-	if !tx.has(FeatureACLs) || len(aclSettings(e.Config)) == 0 {
+	if !tx.has(featureACLs) || len(aclSettings(e.Config)) == 0 {
 		return nil
 	}
 	if e.Type != "bridge" {
@@ -139,7 +139,7 @@ func (tx *readTx) nicACLs(project string, device map[string]string) ([]*ACL, *ap
 
 // checkNICACLs checks the new and changed NICs of a profile, or of an instance's own devices. old may be nil.
 func (tx *readTx) checkNICACLs(old, next *Profile) error {
-	if !tx.has(FeatureACLs) {
+	if !tx.has(featureACLs) {
 		return nil
 	}
 	for _, name := range changedDevices(old, next) {

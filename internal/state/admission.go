@@ -90,7 +90,7 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 	if err := tx.checkName(b.Name, b.Fingerprint, t.Replaces); err != nil {
 		return err
 	}
-	if tx.has(FeatureNameCase) && !t.IsReplacement() {
+	if tx.has(featureNameCase) && !t.IsReplacement() {
 		if err := tx.view().CheckMemberNameCase(b.Name, b.Fingerprint); err != nil {
 			return err
 		}

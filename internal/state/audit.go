@@ -119,7 +119,7 @@ func (p *auditPart) add(tx *transaction, e *api.AuditEntry) {
 	page.Size += auditSize(e)
 	p.replace(tx, at, pages.len(), &page)
 	for *p.size(&tx.counts) > p.limit {
-		if p == restrictedAudit && tx.has(FeatureTenantShares) {
+		if p == restrictedAudit && tx.has(featureTenantShares) {
 			p.evictFromLargestClient(tx, e)
 		} else {
 			p.replace(tx, 0, 1)
@@ -246,7 +246,7 @@ func (l *logs) lastAudit() (last uint64) {
 func (v *View) AuditCompleteSince() (time.Time, bool) {
 	mayHaveEvicted := func(p *auditPart) bool { return *p.size(&v.counts) > p.limit/2 }
 	switch {
-	case !v.Has(FeatureAudit), mayHaveEvicted(restrictedAudit):
+	case !v.Has(featureAudit), mayHaveEvicted(restrictedAudit):
 		return time.Time{}, false
 	case mayHaveEvicted(mainAudit):
 		return v.logs.audit[mainAudit.index].at(0).Entries[0].Time, true

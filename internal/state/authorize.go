@@ -15,7 +15,7 @@ type policy[B any] func(tx *readTx, p *principal, body *B) error
 
 // authorize rejects a command whose requestor is no longer authorized.
 func (tx *readTx) authorize(st step) error {
-	if tx.cmd.Requestor == nil || !tx.has(FeatureAuthorization) {
+	if tx.cmd.Requestor == nil || !tx.has(featureAuthorization) {
 		return nil
 	}
 	return st.authorize(tx, tx.principal())

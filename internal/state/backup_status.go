@@ -131,7 +131,7 @@ func ExcludesBackups(config map[string]string) bool {
 
 // followBackups updates the status of an instance or volume that a command has changed. p is the zero value if it is gone.
 func (tx *transaction) followBackups(id string, p Subject) {
-	if !tx.has(FeatureOffsiteBackups) {
+	if !tx.has(featureOffsiteBackups) {
 		return
 	}
 	next := tx.backupPlan(id, p)
@@ -141,7 +141,7 @@ func (tx *transaction) followBackups(id string, p Subject) {
 		return
 	case old.Repository == next.Repository:
 		next.BackupOutcome, next.Others, next.IsDue = old.BackupOutcome, old.Others, old.IsDue
-	case tx.has(FeatureBackupOutcomes):
+	case tx.has(featureBackupOutcomes):
 		for _, r := range tx.view().BackupRepositories() {
 			next = next.with(r.Name, old.In(r.Name))
 		}
@@ -177,7 +177,7 @@ func (v *View) CheckBackupKeys(before, after map[string]string, isNew bool) erro
 		option := strings.TrimPrefix(key, "volume.") // a pool has defaults for its volumes
 		switch {
 		case !strings.HasPrefix(option, "backups.") || after[key] == "" || after[key] == before[key]:
-		case !v.Has(FeatureOffsiteBackups):
+		case !v.Has(featureOffsiteBackups):
 			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot be set until all members are upgraded", key)
 		case option == api.BackupsRepository && !isNew:
 			if _, err := v.BackupRepository(after[key]); err != nil {
@@ -214,7 +214,7 @@ var backupStatusCommands = []command{
 }
 
 // BackupRecord is the body of "backup.record": an attempt at a backup has ended. If the subject has another repository or none,
-// only a success is recorded, and only with FeatureBackupOutcomes. If Member no longer has the subject, only a success is recorded, only
+// only a success is recorded, and only with featureBackupOutcomes. If Member no longer has the subject, only a success is recorded, only
 // with FeatureBackupInventory, and not in place of a later one.
 type BackupRecord struct {
 	BackupRepositoryRef
@@ -257,7 +257,7 @@ func applyBackupRecord(tx *transaction, b *BackupRecord) (any, error) {
 	if !isOwner && !(exists && isInventoried) {
 		return nil, nil
 	}
-	hasSucceeded := b.Attempt.Failure == "" && tx.has(FeatureBackupOutcomes)
+	hasSucceeded := b.Attempt.Failure == "" && tx.has(featureBackupOutcomes)
 	for _, id := range append([]string{b.Subject}, b.Volumes...) {
 		status, ok := backupStatusTable.get(tx.Txn, primary, id)
 		if !isOwner && status.In(r.Name).Time.After(b.Attempt.Time) {

@@ -28,7 +28,7 @@ func (tx *readTx) cloudInitInput(i *Instance) string {
 // withCloudInitID returns i or, if its cloudInitInput differs from before, a copy with a new ID. The ID is a UUID derived
 // from the command, so that all members agree on it.
 func (tx *readTx) withCloudInitID(i *Instance, before string) *Instance {
-	if !tx.has(FeatureCloudInitID) || tx.cloudInitInput(i) == before {
+	if !tx.has(featureCloudInitID) || tx.cloudInitInput(i) == before {
 		return i
 	}
 	h := hashOf(i.ID, i.Config[CloudInitIDKey], tx.cmd.Request)

@@ -158,7 +158,7 @@ func applyClusterEnable(tx *transaction, b *ClusterEnable) (any, error) {
 	memberTable.put(tx, m)
 	c.Enabled, c.Certificate, c.Key = true, b.Certificate, b.Key
 	hadOthers := c.NextNumber > 2 // before clustering was disabled; they may still rejoin with their data
-	if tx.has(FeatureBootstrapID) && !hadOthers {
+	if tx.has(featureBootstrapID) && !hadOthers {
 		c.BootstrapID = hashOf(b.Certificate, tx.now)
 	}
 	clusterTable.put(tx, &c)

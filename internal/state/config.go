@@ -85,7 +85,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	}
 	// Former versions had no such limit. A configuration that is larger already can still be changed, as long as it
 	// does not grow.
-	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.has(FeatureConfigSizeLimit) {
+	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.has(featureConfigSizeLimit) {
 		return nil, api.Errorf(api.TooLarge, "The configuration would have %d bytes, the limit is %d", size, MaxConfigSize).
 			WithHint("unset or shorten keys that take much: incus config show")
 	}

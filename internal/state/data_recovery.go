@@ -241,7 +241,7 @@ func isOwnerless(txn *memdb.Txn, e *Entity) bool {
 // checkNoUnknownData refuses to delete a pool in which a member has reported unknown volumes. The member would refuse too,
 // but only after the others have removed their parts.
 func (tx *readTx) checkNoUnknownData(e *Entity) error {
-	if e.Kind != EntityPool || !tx.has(FeatureDataRecovery) {
+	if e.Kind != EntityPool || !tx.has(featureDataRecovery) {
 		return nil
 	}
 	for _, w := range warningTable.list(tx.Txn, primary) {

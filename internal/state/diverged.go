@@ -224,7 +224,7 @@ func (tx *transaction) endDiverged(id string, phase DivergedPhase) (*DivergedCop
 	case d.Phase == DivergedPending:
 		name := view.MemberName(d.Member)
 		refusal := api.Errorf(api.Unavailable, "Member %q has not returned with the diverged copy yet", name)
-		if m, ok := view.MemberByName(name); ok && !m.unavailable() && tx.has(FeatureLostData) {
+		if m, ok := view.MemberByName(name); ok && !m.unavailable() && tx.has(featureLostData) {
 			return nil, refusal.WithHint("it is online, and has yet to report the copy; try again in a moment")
 		}
 		return nil, refusal.WithHint("try again when it is online; if it is gone for good: incus cluster remove %s --force", name)

@@ -243,7 +243,7 @@ func canonicalMAC(text string) string { return strings.ReplaceAll(strings.ToLowe
 func (a *allocator) claimStatic(n *overlayNIC, f family) {
 	key, pool := string(f)+".address", a.pool(n, f)
 	text := n.device[key]
-	if a.tx.has(FeatureApplications) {
+	if a.tx.has(featureApplications) {
 		text = WithoutPrefixLength(text)
 	}
 	if static, err := netip.ParseAddr(text); err == nil && pool.isAssignable(static) {

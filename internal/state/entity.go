@@ -117,7 +117,7 @@ func (e *Entity) Result() EntityResult {
 // entityResult returns the result of a command about e. While any member supports only command version 1, it is the
 // whole row, which has the same keys.
 func (tx *readTx) entityResult(e *Entity) any {
-	if !tx.has(FeatureBoundedResults) {
+	if !tx.has(featureBoundedResults) {
 		return e
 	}
 	return e.Result()

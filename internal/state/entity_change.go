@@ -60,7 +60,7 @@ func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	if !e.Created && (global || b.Description != e.Description) {
 		return nil, badRequest("Cannot update %s global config when not in created state", e.kindName())
 	}
-	if tx.has(FeatureLostData) && e.Kind == EntityVolume && tx.view().LacksData(e.ID) {
+	if tx.has(featureLostData) && e.Kind == EntityVolume && tx.view().LacksData(e.ID) {
 		return tx.updateRecord(e, b)
 	}
 	if err := tx.checkChange(e, global); err != nil {
@@ -142,7 +142,7 @@ func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 		return nil, badRequest("A storage pool cannot be renamed")
 	case e.Kind == EntityNetwork && clusterOf(tx.Txn).Enabled:
 		return nil, badRequest("Renaming clustered network not supported")
-	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.has(FeatureVolumeReferences)):
+	case len(usersOf(tx.Txn, e)) > 0 && !(e.Kind == EntityVolume && tx.has(featureVolumeReferences)):
 		return nil, api.Errorf(api.InUse, "%s is currently in use", tx.reworded("The "+e.kindName(), e.kindTitle()))
 	case b.Name == e.Name:
 		return tx.entityResult(e), nil

@@ -201,7 +201,7 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 		slices.Sort(missing)
 		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.shortKind(), strings.Join(missing, ", ")).
 			WithDetail(api.MembersUndefined)
-		if tx.has(FeatureHints) {
+		if tx.has(featureHints) {
 			refusal = refusal.WithHint("say first what is each one's own: the same command with --target %s, and then without", missing[0])
 		}
 		return refusal

@@ -12,7 +12,7 @@ import (
 // again, because they may predate this rule. shared reports that the parent interfaces are bridges, which several
 // networks can use.
 func (tx *readTx) checkNetwork(old, e *Entity, shared bool) error {
-	if e.Kind != EntityNetwork || !e.Created || !tx.has(FeatureNetworkChecks) {
+	if e.Kind != EntityNetwork || !e.Created || !tx.has(featureNetworkChecks) {
 		return nil
 	}
 	if err := cmp.Or(tx.checkForwardsOf(e), tx.checkNetworkACLs(e)); err != nil {

@@ -155,7 +155,7 @@ func (tx *transaction) inheritVolumes(former, id string, created map[string]Enti
 		e.removeMember(former)
 		e.release(former)
 		e.Members[id] = inherited(part, former)
-		if _, taken := entityTable.get(tx.Txn, "name", e.nameKey()); taken && tx.has(FeatureAwaitedMembers) {
+		if _, taken := entityTable.get(tx.Txn, "name", e.nameKey()); taken && tx.has(featureAwaitedMembers) {
 			continue // another predecessor had a volume of that name
 		}
 		entityTable.put(tx, e)

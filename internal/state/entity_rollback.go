@@ -72,13 +72,13 @@ func (e *Entity) advance(old *Entity) (concerned []string) {
 // the entity does nothing until creation is retried, and one that is offline, or whose disk is missing, applies the
 // change when it returns.
 func (tx *readTx) beginChange(old, e *Entity) {
-	if !tx.has(FeatureEntityRollback) {
+	if !tx.has(featureEntityRollback) {
 		e.Revision++
 		return
 	}
 	ready := slices.ContainsFunc(e.memberIDs(), func(id string) bool {
 		// A member that retries the creation by itself needs a new revision, or an attempt with the old keys would count as current.
-		retries := tx.has(FeatureMissingData) && e.Members[id].Status == EntityUnavailable
+		retries := tx.has(featureMissingData) && e.Members[id].Status == EntityUnavailable
 		return (!e.Members[id].NotCreated || retries) && e.differs(old, id)
 	})
 	if !ready {

@@ -108,7 +108,7 @@ func (p *Profile) uses() []string {
 // directory of it.
 func namesVolume(txn *memdb.Txn, source, name string) bool {
 	volume, dir := SplitVolume(source)
-	return volume == name && (dir == "" && source == name || FeatureVolumeReferences.in(commandVersion(txn)))
+	return volume == name && (dir == "" && source == name || featureVolumeReferences.in(commandVersion(txn)))
 }
 
 // profileUses reports whether a device of the profile needs the entity.

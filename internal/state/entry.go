@@ -123,13 +123,13 @@ func Check(c *Command, view *View) error {
 
 // Fit removes the optional fields of c that an outdated store lacks, so that its members can still return to their former release.
 func Fit(c *Command, view *View) {
-	if !view.Has(FeatureAuthorization) {
+	if !view.Has(featureAuthorization) {
 		c.Standing = api.Standing{}
 	}
-	if !view.Has(FeatureAudit) {
+	if !view.Has(featureAudit) {
 		c.Audit = nil
 	}
-	if !view.Has(FeatureRequestWindow) {
+	if !view.Has(featureRequestWindow) {
 		c.Since = 0
 	}
 }

@@ -35,7 +35,7 @@ func (v *View) findEscape(project string, config map[string]string, devices map[
 		switch d := devices[name]; d["type"] {
 		case "none":
 		case "disk":
-			isTmpfs := d["source"] == "tmpfs:" && v.Has(FeatureTmpfsFailover)
+			isTmpfs := d["source"] == "tmpfs:" && v.Has(featureTmpfsFailover)
 			if d["pool"] == "" && !isTmpfs {
 				return fmt.Sprintf("disk %q is a path on the host, which is neither replicated nor fenced", name)
 			}

@@ -62,7 +62,7 @@ func (v *View) CheckClaim(r *Replication, failedAt time.Time) error {
 	if err := v.checkTakeOver(r); err != nil {
 		return err
 	}
-	if !v.Has(FeatureReadiness) { // Apply does not enforce this yet, so checkTakeOver has skipped it
+	if !v.Has(featureReadiness) { // Apply does not enforce this yet, so checkTakeOver has skipped it
 		if obstacle := v.HolderObstacle(r); obstacle != "" {
 			return api.Errorf(api.Conflict, "%s", obstacle)
 		}
@@ -81,7 +81,7 @@ func (r *Replication) IsTooOld(now time.Time) bool {
 
 func (v *View) checkTakeOver(r *Replication) error {
 	obstacle := v.FailoverObstacle(r)
-	if obstacle == "" && v.Has(FeatureReadiness) {
+	if obstacle == "" && v.Has(featureReadiness) {
 		obstacle = v.HolderObstacle(r)
 	}
 	if obstacle == "" && r.Protection.Suspended != "" {

@@ -27,7 +27,7 @@ func (v *View) FailoverTimeout() lease.Timeout {
 // FailoverGrace returns how long a holder waits for an owner after a power failure of all members. It is 0 while the cluster
 // has older members, which cannot report that they have stayed up.
 func (v *View) FailoverGrace() time.Duration {
-	if !v.Has(FeatureFailoverTiming) {
+	if !v.Has(featureFailoverTiming) {
 		return 0
 	}
 	if seconds, err := strconv.ParseInt(v.ConfigOf(FailoverGrace)[FailoverGrace], 10, 32); err == nil {

@@ -19,95 +19,71 @@ const featureBase Feature = 0
 
 // Features of command version 2 (release 0.2.0).
 const (
-	FeatureAudit            Feature = 2 // the audit log, and Command.Audit
-	FeatureAuthorization    Feature = 2 // the policies of commands, and Command.Standing
-	FeatureBooleanSpelling  Feature = 2 // boolean keys are stored as the user has spelled them
-	FeatureBoundedResults   Feature = 2 // limits on the size of cached results
-	FeatureConfigSizeLimit  Feature = 2 // MaxConfigSize
-	FeatureEntityRollback   Feature = 2 // a change that fails on a member is rolled back
-	FeatureHiddenKeys       Feature = 2 // EntityUpdate.Hidden
-	FeatureHints            Feature = 2 // hints for rejections that were released without one
-	FeatureImageStore       Feature = 2 // images and their aliases
-	FeatureInstances        Feature = 2
-	FeatureJoinRequestor    Feature = 2 // MemberActivate.By
-	FeatureMaintenanceModes Feature = 2 // an evacuation has a mode, and can be repeated
-	FeatureNetworkChecks    Feature = 2 // conflicts between networks are rejected
-	FeaturePoolMarkers      Feature = 2 // a successor inherits the markers of its predecessor's pools
-	FeatureProjectRules     Feature = 2 // limits, restrictions and features of projects are enforced
-	FeatureVolumeReferences Feature = 2 // disks may name a volume's directory, and follow a renamed volume
-	FeatureVolumesPerMember Feature = 2 // several members may have a volume of the same name
+	featureAudit            Feature = 2 // the audit log, and Command.Audit
+	featureAuthorization    Feature = 2 // the policies of commands, and Command.Standing
+	featureBoundedResults   Feature = 2 // limits on the size of cached results
+	featureConfigSizeLimit  Feature = 2 // MaxConfigSize
+	featureEntityRollback   Feature = 2 // a change that fails on a member is rolled back
+	featureHints            Feature = 2 // hints for rejections that were released without one
+	featureMaintenanceModes Feature = 2 // an evacuation has a mode, and can be repeated
+	featureNetworkChecks    Feature = 2 // conflicts between networks are rejected
+	featurePoolMarkers      Feature = 2 // a successor inherits the markers of its predecessor's pools
+	featureProjectRules     Feature = 2 // limits, restrictions and features of projects are enforced
+	featureVolumeReferences Feature = 2 // disks may name a volume's directory, and follow a renamed volume
+	featureVolumesPerMember Feature = 2 // several members may have a volume of the same name
 )
 
 // Features of command version 3 (release 0.3.0).
 const (
-	FeatureAwaitedMembers       Feature = 3 // members may return after a restore or a forced removal
-	FeatureBackups              Feature = 3 // export, import and copy of instances and volumes
-	FeatureCloudInitID          Feature = 3 // a changed cloud-init input renews the instance ID
-	FeatureDataRecovery         Feature = 3 // unknown data in pools are reported, and can be recovered
-	FeatureFailover             Feature = 3
-	FeatureForwards             Feature = 3
-	FeatureImageProjectProfiles Feature = 3 // Image.ProjectProfiles
-	FeatureIncusMessages        Feature = 3 // some rejections have Incus's text
-	FeatureInstanceChecks       Feature = 3 // further rules for root disks, rebuilds and restricted projects
-	FeatureInstanceRecords      Feature = 3 // generations, pending operations, and failed or implicit deletions
-	FeatureMoves                Feature = 3
-	FeatureOverlays             Feature = 3
-	FeaturePlacementKeys        Feature = 3 // instance keys that name a member or a cluster group
-	FeatureReplication          Feature = 3
-	FeatureSnapshots            Feature = 3
-	FeatureWitnesses            Feature = 3
+	featureAwaitedMembers  Feature = 3 // members may return after a restore or a forced removal
+	featureBackups         Feature = 3 // export, import and copy of instances and volumes
+	featureCloudInitID     Feature = 3 // a changed cloud-init input renews the instance ID
+	featureDataRecovery    Feature = 3 // unknown data in pools are reported, and can be recovered
+	featureFailover        Feature = 3
+	featureIncusMessages   Feature = 3 // some rejections have Incus's text
+	featureInstanceChecks  Feature = 3 // further rules for root disks, rebuilds and restricted projects
+	featureInstanceRecords Feature = 3 // generations, pending operations, and failed or implicit deletions
+	featureMoves           Feature = 3
+	featureOverlays        Feature = 3
+	featurePlacementKeys   Feature = 3 // instance keys that name a member or a cluster group
+	featureReplication     Feature = 3
+	featureSnapshots       Feature = 3
 )
 
 // Features of command version 4 (release 0.4.0).
 const (
-	FeatureACLs               Feature = 4 // network ACLs and address sets
-	FeatureApplications       Feature = 4 // OCI images and application containers
-	FeatureCreateOnAllMembers Feature = 4 // EntityCreate.AllMembers
-	FeatureExpiryOffsets      Feature = 4 // a snapshot's expiry keeps its UTC offset
-	FeatureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure
-	FeatureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
-	FeatureFreezeWarning      Feature = 4 // a long freeze during a round raises a warning
-	FeatureHealthChecks       Feature = 4 // the keys healthcheck.*, and the warnings about health and restarts
-	FeatureImageUpdates       Feature = 4 // an application container gets a new image on probation
-	FeatureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
-	FeatureIsolation          Feature = 4 // isolated networks, mandatory address filters, and the addresses of hosts
-	FeatureMissingData        Feature = 4 // records without data are marked, and can be refilled
-	FeatureMoreKeys           Feature = 4 // further keys of bridges, and btrfs.compression
-	FeatureNarrowMTU          Feature = 4 // a bridge may have an MTU that is too small for IPv6
-	FeatureNotifications      Feature = 4 // webhooks, and the events of new and resolved warnings
-	FeatureOffsiteBackups     Feature = 4 // backup repositories, and the keys backups.*
-	FeaturePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
-	FeatureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint
-	FeatureReadiness          Feature = 4 // holders report whether they could start an instance
-	FeatureReservedTargets    Feature = 4 // the target addresses of forwards are not allocated
-	FeatureRequestWindow      Feature = 4 // Command.Since, and no result has an instance's row
-	FeatureRoundsDuringMoves  Feature = 4
-	FeatureStartupSnapshots   Feature = 4 // SnapshotCreate.Startup
-	FeatureTakeoverUndo       Feature = 4 // a takeover whose container does not start is undone
-	FeatureTargetReservations Feature = 4 // Forward.Reserved
-	FeatureTenantRules        Feature = 4 // restrictions cover host_name, promotions, and the replicas of added snapshots
-	FeatureTenantShares       Feature = 4 // a restricted project gets a share of each table and shared overlay
-	FeatureTranslatedTunnels  Feature = 4 // Tunnel.Translated
-	FeatureVerification       Feature = 4 // replicas are compared with their originals
-	FeatureVolumeGroups       Feature = 4 // an instance and its custom volumes are snapshotted and restored together
+	featureACLs               Feature = 4 // network ACLs and address sets
+	featureApplications       Feature = 4 // OCI images and application containers
+	featureExpiryOffsets      Feature = 4 // a snapshot's expiry keeps its UTC offset
+	featureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure
+	featureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
+	featureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
+	featureMissingData        Feature = 4 // records without data are marked, and can be refilled
+	featureNotifications      Feature = 4 // webhooks, and the events of new and resolved warnings
+	featureOffsiteBackups     Feature = 4 // backup repositories, and the keys backups.*
+	featurePoolFailures       Feature = 4 // a failed pool stops rounds, and permits a takeover
+	featureReasonOnly         Feature = 4 // the retained result of a rejection has no message or hint
+	featureReadiness          Feature = 4 // holders report whether they could start an instance
+	featureReservedTargets    Feature = 4 // the target addresses of forwards are not allocated
+	featureRequestWindow      Feature = 4 // Command.Since, and no result has an instance's row
+	featureRoundsDuringMoves  Feature = 4
+	featureTakeoverUndo       Feature = 4 // a takeover whose container does not start is undone
+	featureTargetReservations Feature = 4 // Forward.Reserved
+	featureTenantRules        Feature = 4 // restrictions cover host_name, promotions, and the replicas of added snapshots
+	featureTenantShares       Feature = 4 // a restricted project gets a share of each table and shared overlay
+	featureVerification       Feature = 4 // replicas are compared with their originals
 )
 
 // Features of command version 5 (release 0.5.0).
 const (
-	FeatureBackupOutcomes   Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
-	FeatureBootstrapID      Feature = 5 // Cluster.BootstrapID
-	FeatureDistance         Feature = 5 // cluster.election_timeout, and its automatic value
-	FeatureDockerDefaults   Feature = 5 // a new application container gets oci.defaults, which an older owner would ignore
-	FeatureForeignNetworks  Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
-	FeatureJoinWithData     Feature = 5 // a joining server imports its instances and volumes
-	FeatureListenerRegistry Feature = 5 // members with event listeners register with the leader
-	FeatureLostData         Feature = 5 // losses and lineages are recorded, and a record without data can be resized
-	FeatureMesh             Feature = 5 // the WireGuard mesh, its keys and its invitations
-	FeatureNameCase         Feature = 5 // a new member name may not differ from another one only in case
-	FeatureProgramKeys      Feature = 5 // oci.command, empty and multi-line variables, and a health check as a list
-	FeatureRollouts         Feature = 5 // rolling reboots and upgrades, and cluster.reboot_schedule
-	FeatureTmpfsFailover    Feature = 5 // a tmpfs disk does not rule out automatic failover
-	FeatureTenantTmpfs      Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
+	featureBackupOutcomes  Feature = 5 // every backup is recorded and compared with its repository; a rebuilt cluster marks its own
+	featureBootstrapID     Feature = 5 // Cluster.BootstrapID
+	featureForeignNetworks Feature = 5 // a restricted project cannot attach to the isolated networks of other projects
+	featureLostData        Feature = 5 // losses and lineages are recorded, and a record without data can be resized
+	featureMesh            Feature = 5 // the WireGuard mesh, its keys and its invitations
+	featureNameCase        Feature = 5 // a new member name may not differ from another one only in case
+	featureTmpfsFailover   Feature = 5 // a tmpfs disk does not rule out automatic failover
+	featureTenantTmpfs     Feature = 5 // a restricted project that may attach volumes may attach tmpfs disks
 )
 
 // Features of command version 6. It is unreleased, so new features belong here.

@@ -78,7 +78,7 @@ func includesAddress(all []nicAddress, at nicAddress) bool {
 // followReservations reserves the targets that the command's instances have given up. If strict is set, it rejects a NIC that
 // takes a reserved address on an ordinary bridge; on an overlay, the allocator has done so.
 func (tx *transaction) followReservations(strict bool) error {
-	if !tx.has(FeatureTargetReservations) || forwardTable.size(tx.counts) == 0 {
+	if !tx.has(featureTargetReservations) || forwardTable.size(tx.counts) == 0 {
 		return nil
 	}
 	for _, id := range distinct(tx.parents) {

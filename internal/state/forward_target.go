@@ -49,7 +49,7 @@ func (v *View) bridgedNIC(i *Instance, name string, device map[string]string, ne
 // rollback are exempt, since they allocate the addresses that their instances had before.
 func (tx *readTx) reservedTargets(networkID string) map[netip.Addr]bool {
 	reserved := map[netip.Addr]bool{}
-	if !tx.has(FeatureReservedTargets) || tx.cmd.Kind == KindInstanceRecover || tx.isRollback() {
+	if !tx.has(featureReservedTargets) || tx.cmd.Kind == KindInstanceRecover || tx.isRollback() {
 		return reserved
 	}
 	for _, f := range tx.forwardsOfNetwork(networkID) {

@@ -29,7 +29,7 @@ func (tx *readTx) knownProjects(names []string) ([]string, error) {
 // since version 2, authorize decides instead.
 func (tx *readTx) checkProjectAccess(project string) error {
 	by := tx.cmd.Requestor
-	if tx.has(FeatureAuthorization) || by == nil || by.Protocol != "tls" {
+	if tx.has(featureAuthorization) || by == nil || by.Protocol != "tls" {
 		return nil
 	}
 	c, ok := certificateTable.get(tx.Txn, primary, by.Username)

@@ -52,7 +52,7 @@ func (i *Instance) LastExit() *api.InstanceExit {
 // powerEventContext returns the context of an event of "instance.power".
 func (tx *readTx) powerEventContext(i *Instance, event string) map[string]any {
 	exit := i.LastExit()
-	if exit == nil || !tx.has(FeatureApplications) || event != "shutdown" && event != "stopped" && event != "restarted" {
+	if exit == nil || !tx.has(featureApplications) || event != "shutdown" && event != "stopped" && event != "restarted" {
 		return nil
 	}
 	return map[string]any{"exit_code": exit.Code, "exited_at": i.Config[ExitTimeKey]}

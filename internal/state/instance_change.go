@@ -53,7 +53,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	tx.importedAddresses, tx.keptRelays = b.Addresses, b.Relays
 	i := b.Instance.Clone()
 	i.Phase, i.CreatedAt, i.Running = InstanceCreating, tx.now, false
-	if imported := b.Instance.CreatedAt; tx.has(FeatureBackups) && imported.Unix() > 0 && imported.Before(tx.now) {
+	if imported := b.Instance.CreatedAt; tx.has(featureBackups) && imported.Unix() > 0 && imported.Before(tx.now) {
 		i.CreatedAt = imported.UTC()
 	}
 	if err := checkKey("instance ID", i.ID); err != nil {
@@ -92,7 +92,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 // instanceResult returns the result of a creation or a deletion. Earlier command versions retain the whole row, which no
 // proposer reads, and with which a tenant could evict all other results in a few commands.
 func (tx *readTx) instanceResult(i *Instance) any {
-	if !tx.has(FeatureRequestWindow) {
+	if !tx.has(featureRequestWindow) {
 		return i
 	}
 	return nil
@@ -330,7 +330,7 @@ func applyInstanceDelete(tx *transaction, b *InstanceDelete) (any, error) {
 	}
 	i = i.Clone()
 	i.Phase = InstanceDeleting
-	if tx.has(FeatureInstanceRecords) {
+	if tx.has(featureInstanceRecords) {
 		i.Failure = ""
 	}
 	instanceTable.put(tx, i)
@@ -378,7 +378,7 @@ func applyInstanceSettle(tx *transaction, b *InstanceSettle) (any, error) {
 	}
 	switch {
 	case b.Gone:
-		if i.Phase != InstanceDeleting && tx.has(FeatureInstanceRecords) {
+		if i.Phase != InstanceDeleting && tx.has(featureInstanceRecords) {
 			tx.emitInstance(i, "deleted", nil)
 		}
 		instanceTable.drop(tx, i)

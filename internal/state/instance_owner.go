@@ -66,7 +66,7 @@ func (tx *readTx) acceptingMember(id string) (*Member, error) {
 func (tx *readTx) withOwner(i *Instance, member string) *Instance {
 	i = i.Clone()
 	i.MemberID = member
-	if tx.has(FeatureInstanceRecords) {
+	if tx.has(featureInstanceRecords) {
 		i.Generation++
 	}
 	return i
@@ -74,7 +74,7 @@ func (tx *readTx) withOwner(i *Instance, member string) *Instance {
 
 // checkInstanceOwner rejects a command that does not come from the current owner of an instance.
 func (tx *readTx) checkInstanceOwner(i *Instance, generation uint64) error {
-	if !tx.has(FeatureInstanceRecords) {
+	if !tx.has(featureInstanceRecords) {
 		return nil
 	}
 	if generation != i.Generation || tx.cmd.Origin != "" && ownedByOther(tx.Txn, i, tx.cmd.Origin) {
@@ -111,7 +111,7 @@ func (tx *transaction) inheritInstances(former, id string, created map[string]En
 	for _, i := range instanceTable.list(tx.Txn, "member", former) {
 		if !tx.lacksPool(created, RootPool(expanded(tx.Txn, i).Devices)) && i.Phase == InstanceCreated {
 			i = tx.withOwner(i, id)
-			if tx.has(FeatureInstanceRecords) {
+			if tx.has(featureInstanceRecords) {
 				tx.setPending(i, PendingOperation{})
 			}
 			instanceTable.put(tx, i)

@@ -38,7 +38,7 @@ func (i *Instance) Operation() PendingOperation {
 
 // setPending stores an operation in the form that all members can read. Command version 2 has only rebuilds.
 func (tx *readTx) setPending(i *Instance, op PendingOperation) {
-	if tx.has(FeatureInstanceRecords) {
+	if tx.has(featureInstanceRecords) {
 		i.Pending, i.SpareRoot = op, ""
 	} else {
 		i.SpareRoot = op.Volume

@@ -12,7 +12,7 @@ const (
 
 // renameInInstances replaces the name of a member or a cluster group in the key that refers to it.
 func (tx *transaction) renameInInstances(key, former, name string) {
-	if !tx.has(FeaturePlacementKeys) {
+	if !tx.has(featurePlacementKeys) {
 		return
 	}
 	for _, i := range instanceTable.list(tx.Txn, primary) {

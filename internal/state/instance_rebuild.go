@@ -42,7 +42,7 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.Spare != "" && tx.has(FeatureInstanceChecks) {
+	if b.Spare != "" && tx.has(featureInstanceChecks) {
 		if err := permitRebuild(tx.Txn, i); err != nil {
 			return nil, err
 		}

@@ -25,7 +25,7 @@ func (tx *readTx) belongsToOthers(network *Entity, p *Project) bool {
 
 // RefusesNewNICs reports whether a project cannot attach to a network, because that is foreign to it.
 func (v *View) RefusesNewNICs(network *Entity, p *Project) bool {
-	return v.Has(FeatureForeignNetworks) && v.read().isForeign(network, p)
+	return v.Has(featureForeignNetworks) && v.read().isForeign(network, p)
 }
 
 // ForeignNetworks returns the names of the foreign networks that some devices of a project use, once for each NIC.
@@ -81,7 +81,7 @@ func (v *View) ForeignAttachments(project string) map[string][]string {
 // permitAttachments rejects a change that adds a NIC to a foreign network. had and has are the results of foreignNetworks for an
 // instance or a profile, before and after the change.
 func (tx *readTx) permitAttachments(project string, had, has []string) error {
-	if !tx.has(FeatureForeignNetworks) {
+	if !tx.has(featureForeignNetworks) {
 		return nil
 	}
 	left := map[string]int{}

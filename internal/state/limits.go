@@ -60,7 +60,7 @@ type violation struct {
 	over int64
 	// err rejects a change that would violate the rule. ruleErr rejects a new rule that existing objects violate.
 	err, ruleErr *api.Error
-	// since is the feature that introduced the rule, if it is newer than FeatureProjectRules.
+	// since is the feature that introduced the rule, if it is newer than featureProjectRules.
 	since Feature
 	// until is the feature that abolished the rule; 0 for none.
 	until Feature
@@ -72,7 +72,7 @@ func (tx *readTx) hasAbolished(b violation) bool { return b.until != 0 && tx.has
 // before the change; has and next are those after it. Either or both may change.
 func (tx *readTx) permit(old *Project, had inventory, next *Project, has inventory) error {
 	broken := append(next.violations(has), tx.nicViolations(next, has)...)
-	if len(broken) == 0 || !tx.has(FeatureProjectRules) {
+	if len(broken) == 0 || !tx.has(featureProjectRules) {
 		return nil
 	}
 	before := map[string]int64{}
@@ -125,7 +125,7 @@ func (tx *readTx) checkOwner(e *Entity) error {
 	if e.Kind == EntityNetwork {
 		feature = ProjectFeatureNetworks
 	}
-	if tx.has(FeatureProjectRules) && p.Name != api.DefaultProject && !p.Enabled(feature) {
+	if tx.has(featureProjectRules) && p.Name != api.DefaultProject && !p.Enabled(feature) {
 		return api.Errorf(api.Conflict, "The project %q has no %ss of its own", p.Name, e.kindName()).
 			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", feature, api.DefaultProject)
 	}

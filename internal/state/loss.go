@@ -104,7 +104,7 @@ func (v *View) findLoss(id string, matches func(*Loss) bool) (*Loss, bool) {
 // recordLosses records the complete instances and custom volumes of a member, whose rows the caller then drops. It returns the value
 // of Removed.Accounted.
 func (tx *transaction) recordLosses(member, name string) bool {
-	if !tx.has(FeatureLostData) {
+	if !tx.has(featureLostData) {
 		return false
 	}
 	add := func(id string, instance *LostInstance) {
@@ -174,7 +174,7 @@ func (tx *transaction) addLoss(l *Loss) {
 
 // settleLoss records that the subject with an ID is not missing, whether or not its loss was recorded.
 func (tx *transaction) settleLoss(id string) {
-	if !tx.has(FeatureLostData) {
+	if !tx.has(featureLostData) {
 		return
 	}
 	known := lossTable.list(tx.Txn, "subject", id)

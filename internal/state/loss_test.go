@@ -62,7 +62,7 @@ func TestLossLastsUntilItsRestoreIsCompleteAndSurvivesAnotherLoss(t *testing.T) 
 }
 
 func TestLossesAreRecordedFromCommandVersion5On(t *testing.T) {
-	w := clusterAtVersion(t, int(FeatureLostData)-1)
+	w := clusterAtVersion(t, int(featureLostData)-1)
 	w.join("id2", "node2", "fp2")
 	w.join("id3", "node3", "fp3")
 	tombstone := func(id string) *Removed {

@@ -131,7 +131,7 @@ func applyMemberMaintenance(tx *transaction, b *MemberMaintenance) (any, error) 
 		return nil, badRequest("a member does not go from maintenance %q to %q", b.From, b.To)
 	case m.Maintenance == b.To && !begins:
 		return nil, nil
-	case begins && m.Maintenance != b.From && tx.has(FeatureMaintenanceModes) && hasBegun(m.Maintenance, b.To):
+	case begins && m.Maintenance != b.From && tx.has(featureMaintenanceModes) && hasBegun(m.Maintenance, b.To):
 		mode, auto := cmp.Or(b.Mode, m.MaintenanceMode), tx.autoEvacuationAfter(m, b)
 		if mode != m.MaintenanceMode || auto != m.AutoEvacuation {
 			m = m.Clone()

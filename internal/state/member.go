@@ -273,7 +273,7 @@ func (tx *readTx) checkMemberConfig(config map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		switch {
 		case strings.HasPrefix(key, "user."):
-		case (key == MeshPort || key == MeshEndpoint) && tx.has(FeatureMesh):
+		case (key == MeshPort || key == MeshEndpoint) && tx.has(featureMesh):
 			if err := checkMeshSetting(key, config[key]); err != nil {
 				return err
 			}

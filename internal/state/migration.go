@@ -10,7 +10,7 @@ type migration struct {
 // They belong to the command that raises the format, so a released one never changes. Besides an upgrade, that command can be the
 // removal of the last older member, or a restore.
 var migrations = []migration{
-	{FeatureSnapshots, (*transaction).enableStoredSchedules},
+	{featureSnapshots, (*transaction).enableStoredSchedules},
 	{FeatureClosedProjects, (*transaction).keepProjectsOpen},
 	{FeatureTenantHostNames, (*transaction).keepHostNames},
 	{FeatureTestedKeys, (*transaction).keepKeysTested},

@@ -109,7 +109,7 @@ func errVolumeExists(place VolumePlace) error {
 func (v *View) TryMove(b MoveBegin) (*Move, *View, error) {
 	var m *Move
 	after, err := v.simulate(func(tx *transaction) (err error) {
-		if !tx.has(FeatureMoves) {
+		if !tx.has(featureMoves) {
 			return api.Errorf(api.UpgradeUnfinished,
 				"Moving instances and storage volumes requires that all members run a version that supports it")
 		}
@@ -156,7 +156,7 @@ func (tx *readTx) draftMove(b *MoveBegin) (*Move, error) {
 		}
 	}
 	r, isReplicated := replicationTable.get(tx.Txn, primary, p.ID)
-	toHolder := isReplicated && (r.Holder == m.Target || tx.has(FeatureRoundsDuringMoves) && r.NextHolder == m.Target)
+	toHolder := isReplicated && (r.Holder == m.Target || tx.has(featureRoundsDuringMoves) && r.NextHolder == m.Target)
 	if toHolder {
 		if err := tx.checkReviewed(r, m.Target); err != nil {
 			return nil, err

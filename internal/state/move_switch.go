@@ -273,7 +273,7 @@ func (tx *transaction) finishMove(m *Move) {
 // withReversal returns a finished move whose source keeps only what it needs as the new holder. Since the move has
 // begun, a round may have replaced the holder, or a profile may have ended the replication.
 func (tx *readTx) withReversal(m *Move) *Move {
-	if !tx.has(FeatureRoundsDuringMoves) {
+	if !tx.has(featureRoundsDuringMoves) {
 		return m
 	}
 	// The replication follows the instance at the end of the command that has the switch, which may be this one.

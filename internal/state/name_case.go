@@ -10,7 +10,7 @@ import (
 // Member names are usually host names, which ignore case, so a name may not differ from another one only in case. Older
 // releases accepted such pairs. Their members keep their names, and can be replaced.
 //
-// The commands apply this rule with FeatureNameCase. The services apply it beforehand, also during an upgrade.
+// The commands apply this rule with featureNameCase. The services apply it beforehand, also during an upgrade.
 
 func differOnlyInCase(a, b string) bool { return a != b && strings.EqualFold(a, b) }
 

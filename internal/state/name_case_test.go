@@ -25,7 +25,7 @@ func TestNameMayNotDifferFromAnotherOnlyInCase(t *testing.T) {
 }
 
 func TestNamesOfAnOlderClusterMayDifferOnlyInCase(t *testing.T) {
-	w := clusterAtVersion(t, int(FeatureNameCase)-1)
+	w := clusterAtVersion(t, int(featureNameCase)-1)
 	w.join("id2", "Node1", "fp2")
 	w.join("id3", "node3", "fp3")
 	w.issue("late", "NODE1")

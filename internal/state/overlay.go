@@ -188,7 +188,7 @@ func asOverlay(e *Entity) *Entity {
 // followOverlays updates the overlays and their endpoints for the instances and networks that a command has changed. It
 // runs at the end of every command, so that no command can bypass the allocation. Its error rejects the command.
 func (tx *transaction) followOverlays() error {
-	if !tx.has(FeatureOverlays) {
+	if !tx.has(featureOverlays) {
 		return nil
 	}
 	if err := tx.enableMeshForFirstOverlay(); err != nil {

@@ -161,7 +161,7 @@ func (tx *transaction) permitInstances(project string, before []*expandedInstanc
 	p, ok := projectOf(tx.Txn, project)
 	for n, i := range users {
 		next := expandForRules(tx.Txn, i)
-		if roots := RootDisks(next.Devices); tx.has(FeatureInstanceChecks) && len(roots) > max(1, len(RootDisks(before[n].Devices))) {
+		if roots := RootDisks(next.Devices); tx.has(featureInstanceChecks) && len(roots) > max(1, len(RootDisks(before[n].Devices))) {
 			return api.Errorf(api.BadRequest, "Invalid devices of instance %q: More than one root device found", i.Name).
 				WithHint("these devices would have the path /: %q; to replace a root disk, use its name", roots)
 		}
@@ -277,7 +277,7 @@ func (p *Project) memoryBypasses(h inventory) []violation {
 		add := func(key string, over int64) {
 			err := api.Errorf(api.ProjectLimit, "Instance %q in project %q cannot have %s=%s, which would exceed the project's %q",
 				i.Name, p.Name, key, i.Config[key], limitMemory).WithHint("unset %s on the instance and its profiles", key)
-			out = append(out, violation{what: key + " " + i.id, over: over, err: err, ruleErr: err, since: FeatureInstanceChecks})
+			out = append(out, violation{what: key + " " + i.id, over: over, err: err, ruleErr: err, since: featureInstanceChecks})
 		}
 		if i.deleting {
 			continue

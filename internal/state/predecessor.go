@@ -225,7 +225,7 @@ func (tx *transaction) stopAwaiting(r *Removed) {
 // has. No request can remove such a member, because its name means the other one.
 func (tx *transaction) followAwaited() {
 	mayHaveChanged := len(tx.parents) > 0 || tx.topics&topicMembers != 0
-	if !mayHaveChanged || !tx.has(FeatureLostData) || !clusterOf(tx.Txn).Restored {
+	if !mayHaveChanged || !tx.has(featureLostData) || !clusterOf(tx.Txn).Restored {
 		return
 	}
 	view := tx.view()

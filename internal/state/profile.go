@@ -320,7 +320,7 @@ func (tx *readTx) customProfile(project, name, verb string) (*Profile, error) {
 		return nil, api.Errorf(api.BadRequest, `The "default" profile cannot be %s`, verb).WithCode(403)
 	}
 	p, ok := profileTable.get(tx.Txn, primary, profileKey(project, name))
-	if !ok && verb == "renamed" && tx.has(FeatureIncusMessages) {
+	if !ok && verb == "renamed" && tx.has(featureIncusMessages) {
 		return nil, api.Errorf(api.NotFound, "Profile %q doesn't exist", name)
 	}
 	if !ok {

@@ -158,7 +158,7 @@ func (v *View) ProjectUsedBy(project string) []string {
 // whatever it contains, because it is deleted with the project. Objects that are being deleted do count.
 func (tx *readTx) checkEmpty(project string, text *api.Error) error {
 	for _, p := range profileRowsIn(tx.Txn, project) {
-		if p.Name != api.DefaultProfile || !tx.has(FeatureProjectRules) {
+		if p.Name != api.DefaultProfile || !tx.has(featureProjectRules) {
 			return text
 		}
 	}
@@ -171,7 +171,7 @@ func (tx *readTx) checkEmpty(project string, text *api.Error) error {
 	var deletingSize *Entity
 	for _, kind := range []string{EntityNetwork, EntityVolume} {
 		for _, e := range entitiesIn(tx.Txn, kind, project) {
-			if !e.Deleting || !tx.has(FeatureProjectRules) {
+			if !e.Deleting || !tx.has(featureProjectRules) {
 				return text
 			}
 			deletingSize = e
@@ -186,7 +186,7 @@ func (tx *readTx) checkEmpty(project string, text *api.Error) error {
 // addHint adds a hint to an error that was released without one. Errors are stored with their requests, and all members
 // must store the same text.
 func (tx *readTx) addHint(err *api.Error, hint string) *api.Error {
-	if !tx.has(FeatureHints) {
+	if !tx.has(featureHints) {
 		return err
 	}
 	return err.WithHint("%s", hint)
@@ -285,13 +285,13 @@ func (tx *readTx) checkFeatures(old, next *Project) error {
 // hidesVolumes reports whether a project has volumes that its configuration hides. Earlier versions could create a
 // volume while the feature was disabled. Enabling the feature makes such volumes accessible again.
 func (tx *readTx) hidesVolumes(project, feature string) bool {
-	return tx.has(FeatureProjectRules) && feature == ProjectFeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
+	return tx.has(featureProjectRules) && feature == ProjectFeatureVolumes && len(entitiesIn(tx.Txn, EntityVolume, project)) > 0
 }
 
 // checkRules rejects rules that name a pool or group that does not exist, and rules that existing objects of the
 // project break.
 func (tx *readTx) checkRules(old, next *Project) error {
-	if !tx.has(FeatureProjectRules) {
+	if !tx.has(featureProjectRules) {
 		return nil
 	}
 	for _, key := range slices.Sorted(maps.Keys(next.Config)) {

@@ -307,7 +307,7 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 	}
 	for _, gone := range membersIn(tx.Txn, MemberActive) {
 		switch {
-		case !m.Has(FeatureAwaitedMembers):
+		case !m.Has(featureAwaitedMembers):
 			tx.dropMember(gone, "")
 		case gone.Name != m.Name:
 			tx.awaitMember(gone)
@@ -316,8 +316,8 @@ func applyClusterRestore(tx *transaction, b *ClusterRestore) (any, error) {
 			tx.dropInstances(gone.ID) // those that were being created or deleted; see awaitMember
 		}
 	}
-	c.Restored = m.Has(FeatureAwaitedMembers)
-	if m.Has(FeatureLostData) && !b.BackupTime.IsZero() {
+	c.Restored = m.Has(featureAwaitedMembers)
+	if m.Has(featureLostData) && !b.BackupTime.IsZero() {
 		c.Gap = Gap{From: b.BackupTime, To: tx.now}
 		tx.settleRestored()
 	}
@@ -366,7 +366,7 @@ func (tx *transaction) inheritEntities(former string, m *Member) {
 		}
 		if !e.Deleting {
 			e.Members[m.ID] = EntityMember{Config: part.Config, Status: EntityPending}
-			if m.Has(FeaturePoolMarkers) { // no other member is left that would have to know
+			if m.Has(featurePoolMarkers) { // no other member is left that would have to know
 				e.Members[m.ID] = inherited(part, former)
 			}
 		}

@@ -278,7 +278,7 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 		ID: m.ID, Name: m.Name, Fingerprint: m.Fingerprint, Former: m.Former, Witness: m.Witness, At: tx.now,
 		Requestor: tx.cmd.Requestor,
 	}
-	if tx.has(FeatureAwaitedMembers) {
+	if tx.has(featureAwaitedMembers) {
 		r.Pools = poolsOf(tx.Txn, m.ID)
 	}
 	tx.endMovesOf(m.ID)
@@ -286,7 +286,7 @@ func (tx *transaction) removeMember(m *Member) *Removed {
 	r.Accounted = tx.recordLosses(m.ID, m.Name)
 	tx.dropMember(m, "")
 	tx.dropInstances(m.ID)
-	if tx.has(FeatureForgetOrigin) && m.IsHandingOver() {
+	if tx.has(featureForgetOrigin) && m.IsHandingOver() {
 		tx.forgetOrigin(m.Name)
 	}
 	if m.Removal != nil && m.Removal.RotateKey {

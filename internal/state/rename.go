@@ -32,7 +32,7 @@ func applyMemberRename(tx *transaction, b *MemberRename) (any, error) {
 	if err := tx.checkNameFree(b.Name); err != nil {
 		return nil, err
 	}
-	if tx.has(FeatureNameCase) {
+	if tx.has(featureNameCase) {
 		if err := tx.view().CheckNameCase(b.Name, m.Fingerprint, tx.now); err != nil {
 			return nil, err
 		}

@@ -13,7 +13,7 @@ import (
 // configuresReplication reports whether a command is a user's change, which the rules of replication may reject.
 func (tx *transaction) configuresReplication() bool {
 	if tx.cmd.Kind == KindSnapshotAdd {
-		return tx.has(FeatureTenantRules) && !tx.recovers
+		return tx.has(featureTenantRules) && !tx.recovers
 	}
 	return slices.Contains([]string{
 		KindInstanceCreate, KindInstanceUpdate, KindInstanceRestore, KindProfileUpdate, KindEntityUpdate,
@@ -24,7 +24,7 @@ func (tx *transaction) configuresReplication() bool {
 // followReplications updates the replications of the instances and volumes that the command has changed. If strict is set,
 // it rejects shared volumes, unknown targets and replicas beyond a project's limits.
 func (tx *transaction) followReplications(strict bool) error {
-	if !tx.has(FeatureReplication) {
+	if !tx.has(featureReplication) {
 		return nil
 	}
 	ids := slices.Concat(tx.parents, tx.replicated)
@@ -194,7 +194,7 @@ func (v *View) ReplicaVolumesOf(i *Instance) []ReplicaVolume {
 func (v *View) ReplicaContentOf(i *Instance) *ReplicaContent {
 	c := &ReplicaContent{Image: i.Image, Config: WithoutEmpty(i.Config), Volumes: v.ReplicaVolumesOf(i)}
 	maps.DeleteFunc(c.Config, func(key, _ string) bool { return !describesRoot(key) })
-	if v.Has(FeatureApplications) && i.IsApplication() {
+	if v.Has(featureApplications) && i.IsApplication() {
 		c.Program = WithoutEmpty(programKeys(i.Config))
 	}
 	for n, volume := range c.Volumes {

@@ -33,7 +33,7 @@ func (tx *readTx) checkReplicaExpendable(r *Replication) error {
 	i, _ := instanceTable.get(tx.Txn, primary, r.Instance)
 	if !owner.unavailable() {
 		pool, _ := tx.view().UnavailablePool(r, r.Owner)
-		if pool == "" || !tx.has(FeaturePoolFailures) {
+		if pool == "" || !tx.has(featurePoolFailures) {
 			return nil
 		}
 		return api.Errorf(api.InUse,
@@ -178,7 +178,7 @@ func (tx *transaction) forgetReplicas(survivor string) {
 		tx.assign(&next, r.Owner, r.Holder)
 		replicationTable.put(tx, &next)
 	}
-	if tx.has(FeatureFailover) {
+	if tx.has(featureFailover) {
 		tx.raiseLeaseSeq(clusterOf(tx.Txn).LeaseSeq + forgottenChanges)
 	}
 	for _, c := range cleanupTable.list(tx.Txn, primary) {

@@ -109,7 +109,7 @@ func (tx *readTx) checkReplicaUsable(r *Replication, cause string) error {
 	if m, ok := moveOf(tx.Txn, i.ID); ok && m.Phase == MoveStarting { // the source has newer data than the holder
 		return ErrInstanceBusy(OperationMove)
 	}
-	if p, ok := projectOf(tx.Txn, i.Project); ok && cause != PromotedByRemoval && tx.has(FeatureTenantRules) {
+	if p, ok := projectOf(tx.Txn, i.Project); ok && cause != PromotedByRemoval && tx.has(featureTenantRules) {
 		if err := tx.permitMember(p, holder.ID); err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	i.Running = running
 	maps.DeleteFunc(i.Config, func(key, _ string) bool { return describesRoot(key) && key != "volatile.apply_template" })
 	i.setConfig(content.Config)
-	if tx.has(FeatureApplications) {
+	if tx.has(featureApplications) {
 		i.setConfig(ProgramChanges(former.Config, collect.Merge(content.Config, content.Program)))
 	}
 	tx.attachRound(i, content.Volumes[1:])
@@ -193,7 +193,7 @@ func (tx *transaction) promoteReplica(r *Replication, cause string) error {
 	next.Protection.Draining = r.Protection.Draining || r.Protection.Armed && cause != PromotedByFailover
 	tx.assign(&next, r.Holder, r.Owner)
 	next.Volumes = tx.abandonUnpromoted(r)
-	if tx.has(FeatureTakeoverUndo) && cause != PromotedByRemoval {
+	if tx.has(featureTakeoverUndo) && cause != PromotedByRemoval {
 		next.Takeover = &Takeover{Diverged: diverged.ID, Volumes: volumesDigest(tx.Txn, i), Snapshots: dropped}
 	}
 	replicationTable.put(tx, &next)

@@ -134,7 +134,7 @@ func (v *View) MissingVolume(r *Replication) string {
 // awaitsReadiness reports whether the holder of an instance with automatic failover has yet to check its host.
 func (v *View) awaitsReadiness(r *Replication) bool {
 	_, checked := r.Obstacles[r.Holder]
-	return !checked && !r.Protection.Armed && v.Has(FeatureReadiness)
+	return !checked && !r.Protection.Armed && v.Has(featureReadiness)
 }
 
 // IsDownForPool reports whether the container of a replicated instance cannot run on its owner for lack of a pool. If a pool only
@@ -170,5 +170,5 @@ func (v *View) shouldRun(r *Replication, i *Instance) bool {
 		return i.Running
 	}
 	pool, _ := v.UnavailablePool(r, r.Owner)
-	return pool != "" && v.Has(FeaturePoolFailures)
+	return pool != "" && v.Has(featurePoolFailures)
 }

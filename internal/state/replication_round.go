@@ -127,7 +127,7 @@ func (tx *readTx) acceptedRound(r *Replication, round ReplicaRound) *ReplicaRoun
 		slices.ContainsFunc(c.Volumes, func(v ReplicaVolume) bool { return !r.Covers(v.Parent, v.Pool) }),
 		isCleaning(tx.Txn, r, r.Receiver()):
 		return nil
-	case tx.has(FeaturePoolFailures) && checkPoolsOfRound(tx.Txn, r, c.Volumes) != nil: // the pool has failed during the round
+	case tx.has(featurePoolFailures) && checkPoolsOfRound(tx.Txn, r, c.Volumes) != nil: // the pool has failed during the round
 		return nil
 	}
 	round.CapturedAt = round.CapturedAt.UTC()
@@ -147,7 +147,7 @@ func (v *View) CheckRound(r *Replication) error {
 		return api.Errorf(api.Conflict, "The owner of instance %q has shut down", i.Name).WithHint("see incus replica list")
 	}
 	m, moving := moveOf(v.txn, i.ID)
-	besideMove := moving && m.Phase == MoveCopying && v.Has(FeatureRoundsDuringMoves)
+	besideMove := moving && m.Phase == MoveCopying && v.Has(featureRoundsDuringMoves)
 	if err := checkNotMoving(v.txn, i.ID); err != nil && !besideMove {
 		return err
 	}

@@ -98,7 +98,7 @@ func applyReplicaVerify(tx *transaction, b *ReplicaVerify) (any, error) {
 
 // resetVerification forgets what is known of a former holder's replica. r is a copy, which the caller stores.
 func (tx *transaction) resetVerification(r *Replication) {
-	if tx.has(FeatureVerification) {
+	if tx.has(featureVerification) {
 		r.Verification = ReplicaVerification{Due: tx.now.Add(firstVerificationDelay)}
 	}
 }

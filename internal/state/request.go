@@ -16,7 +16,7 @@ type request struct {
 	Seq    uint64 `json:"seq"`
 	ID     string `json:"id"`
 	Result Result `json:"result"`
-	// Rejection is set in place of Result.Err from FeatureReasonOnly on.
+	// Rejection is set in place of Result.Err from featureReasonOnly on.
 	Rejection *rejection `json:"rejection,omitempty"`
 }
 
@@ -151,7 +151,7 @@ func (tx *transaction) cacheResult(res Result) {
 		return
 	}
 	r := &request{Seq: tx.logs.requests.next(), ID: tx.cmd.Request}
-	if res.Err != nil && tx.has(FeatureReasonOnly) {
+	if res.Err != nil && tx.has(featureReasonOnly) {
 		r.Rejection = new(rejectionOf(res.Err))
 	} else {
 		r.Result = res
@@ -160,7 +160,7 @@ func (tx *transaction) cacheResult(res Result) {
 	for tx.counts.requests > MaxRequests {
 		tx.evictOldestRequest()
 	}
-	if tx.has(FeatureBoundedResults) {
+	if tx.has(featureBoundedResults) {
 		tx.trimResults()
 	}
 }
@@ -214,10 +214,10 @@ func (tx *transaction) evictOldestRequest() {
 // result returns the Result of a command. Long error messages are truncated, so that many results can be cached.
 func (tx *readTx) result(value any, err error) Result {
 	res := resultOf(value, err)
-	if res.Err != nil && !tx.has(FeatureReasonOnly) {
+	if res.Err != nil && !tx.has(featureReasonOnly) {
 		res.Err = res.Err.WithDetail("") // the whole error is stored, and older members could not read a detail
 	}
-	if res.Err != nil && tx.has(FeatureBoundedResults) {
+	if res.Err != nil && tx.has(featureBoundedResults) {
 		short := *res.Err
 		short.Message = truncate(short.Message, MaxErrorText)
 		short.Hint = truncate(short.Hint, MaxErrorText)

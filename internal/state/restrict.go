@@ -160,7 +160,7 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 			err := forbidden("Invalid device %q on %s %q of project %q: %s", name, kind, profile.Name, p.Name, why)
 			b := p.forbids(rule, strings.Join([]string{"device", profile.Name, name, exposedResource(device)}, "\x01"), err)
 			if p.allowsTmpfs(device) {
-				b.until = FeatureTenantTmpfs
+				b.until = featureTenantTmpfs
 			}
 			out = append(out, b)
 		}
@@ -168,7 +168,7 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 			err := forbidden("Invalid device %q on %s %q of project %q: Naming the host's interface with host_name is forbidden",
 				name, kind, profile.Name, p.Name)
 			b := p.forbids(restrictedNIC, strings.Join([]string{"host_name", profile.Name, name, hostName}, "\x01"), err)
-			b.since = FeatureTenantRules
+			b.since = featureTenantRules
 			out = append(out, b)
 		}
 		if p.forbidsShift(device) {
@@ -176,7 +176,7 @@ func (p *Project) deviceViolations(kind string, profile *Profile) []violation {
 				WithHint(shiftHint)
 			b := p.forbids(restrictedDisk+".paths",
 				strings.Join([]string{"shift", profile.Name, name, exposedResource(device)}, "\x01"), err)
-			b.since = FeatureInstanceChecks
+			b.since = featureInstanceChecks
 			out = append(out, b)
 		}
 	}

@@ -166,7 +166,7 @@ func (tx *transaction) reissueTokens(b *ClusterCertificate) error {
 			Addresses: t.Addresses, CreatedAt: tx.now, ExpiresAt: t.ExpiresAt, Replaces: t.Replaces,
 			Client: t.Client, Mesh: t.Mesh, MeshEndpoint: t.MeshEndpoint,
 		}
-		if tx.has(FeatureMesh) { // earlier versions have forgotten what the token admits
+		if tx.has(featureMesh) { // earlier versions have forgotten what the token admits
 			next.Returns, next.Witness = t.Returns, t.Witness
 		}
 		if err := checkToken(tx, next); err != nil {

@@ -78,7 +78,7 @@ func (p *Project) sharePercent() int {
 // objects that a restricted client adds to the project from which its own project inherits them.
 func (tx *readTx) shareOf(project string, total int) (share int, isLimited bool) {
 	p, ok := projectOf(tx.Txn, project)
-	if !ok || !tx.has(FeatureTenantShares) || !p.restricted() && tx.mayDisclose(project) {
+	if !ok || !tx.has(featureTenantShares) || !p.restricted() && tx.mayDisclose(project) {
 		return total, false
 	}
 	return total * p.sharePercent() / 100, true

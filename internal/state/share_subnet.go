@@ -25,7 +25,7 @@ const (
 // Changes of the network are exempt, and so are incomplete endpoints, which have been counted since their creation.
 func (a *allocator) checkSubnetShares(nics []*overlayNIC) error {
 	tx := a.tx
-	if !tx.has(FeatureTenantShares) || tx.restoresRows() {
+	if !tx.has(featureTenantShares) || tx.restoresRows() {
 		return nil
 	}
 	checked := map[string]bool{}
@@ -104,7 +104,7 @@ func projectAddresses(txn *memdb.Txn, networkID, project string) (all []netip.Ad
 // ordinary bridge. That key limits each NIC to one lease. The NICs of all members count together, although each member has its
 // own leases, so that a share never stops a move or a takeover.
 func (tx *transaction) checkLeaseShares() error {
-	if !tx.has(FeatureTenantShares) || tx.restoresRows() {
+	if !tx.has(featureTenantShares) || tx.restoresRows() {
 		return nil
 	}
 	return tx.checkLeasesOf(tx.changedInstances()...)
@@ -160,7 +160,7 @@ func (tx *readTx) checkLeaseShare(bridge *Entity, p *Project, changed *Instance)
 func (tx *readTx) isDedicated(network *Entity, p *Project) bool {
 	mayJoin := func(other *Project) bool {
 		return other.Name != p.Name && other.restricted() && other.allowsNetwork(network.Name, true) &&
-			!(tx.has(FeatureForeignNetworks) && tx.isForeign(network, other))
+			!(tx.has(featureForeignNetworks) && tx.isForeign(network, other))
 	}
 	if p.Config[restrictedNetworks] == "" || slices.ContainsFunc(projectTable.list(tx.Txn, primary), mayJoin) {
 		return false

@@ -182,7 +182,7 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 	if err := tx.checkTokenName(&b.Token); err != nil {
 		return nil, err
 	}
-	if tx.has(FeatureNameCase) {
+	if tx.has(featureNameCase) {
 		if err := tx.view().CheckTokenNameCase(&b.Token, tx.now); err != nil {
 			return nil, err
 		}

@@ -40,7 +40,7 @@ func applyClusterUpgrade(tx *transaction, b *ClusterUpgrade) (any, error) {
 		m.CommandVersion = b.Version
 		memberTable.put(tx, m)
 	}
-	if FeatureBoundedResults.in(b.Version) {
+	if featureBoundedResults.in(b.Version) {
 		tx.trimResults() // members with command version 1 keep answers of any length
 	}
 	return nil, nil

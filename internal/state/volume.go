@@ -75,7 +75,7 @@ func (tx *readTx) named(kind, project, pool, name, member string) (*Entity, bool
 	switch {
 	case kind != EntityVolume:
 		return entityTable.get(tx.Txn, "name", at)
-	case tx.has(FeatureVolumesPerMember):
+	case tx.has(featureVolumesPerMember):
 		return entityTable.get(tx.Txn, "name", onMember(at, member))
 	}
 	return collect.Find(entityTable.list(tx.Txn, "place", at), func(e *Entity) bool { return !e.Deleting })
@@ -96,7 +96,7 @@ func (e *Entity) fullURL(txn *memdb.Txn) string {
 // volumeContext adds the volume's member to an event in a cluster, because the event's URL omits it.
 func (tx *readTx) volumeContext(e *Entity, what string, context map[string]any) map[string]any {
 	m, ok := memberTable.get(tx.Txn, primary, e.Home())
-	if !ok || !clusterOf(tx.Txn).Enabled || !tx.has(FeatureVolumesPerMember) {
+	if !ok || !clusterOf(tx.Txn).Enabled || !tx.has(featureVolumesPerMember) {
 		return context
 	}
 	collect.Put(&context, "location", any(m.Name))

@@ -5,7 +5,7 @@ import "incusd/api"
 // CheckFill is a pre-check of the command that creates a volume with Filling; the command checks again.
 func (v *View) CheckFill(b *EntityCreate) error {
 	tx := v.read()
-	if !tx.has(FeatureBackups) {
+	if !tx.has(featureBackups) {
 		return api.Errorf(api.UpgradeUnfinished,
 			"Copying and importing storage volumes requires that all members run a version that supports it")
 	}

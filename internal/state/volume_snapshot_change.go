@@ -326,7 +326,7 @@ type SnapshotUpdate struct {
 // storedExpiry returns an expiry as a row has it. From command version 4 on it keeps its UTC offset, so that a client reads
 // back the text that it has written.
 func (tx *readTx) storedExpiry(t time.Time) time.Time {
-	if _, offset := t.Zone(); tx.has(FeatureExpiryOffsets) && offset != 0 && !t.IsZero() {
+	if _, offset := t.Zone(); tx.has(featureExpiryOffsets) && offset != 0 && !t.IsZero() {
 		return t.In(time.FixedZone("", offset)) // decoding may have chosen this host's time zone
 	}
 	return t.UTC()

@@ -41,7 +41,7 @@ func (tx *transaction) enableStoredSchedules() {
 // followParents ends every command. It drops the snapshots of the parents that are gone, and updates the schedules of those
 // that have changed. Doing this last lets a command drop a row and put it back.
 func (tx *transaction) followParents() {
-	if !tx.has(FeatureSnapshots) && !FeatureSnapshots.in(commandVersion(tx.Txn)) {
+	if !tx.has(featureSnapshots) && !featureSnapshots.in(commandVersion(tx.Txn)) {
 		return
 	}
 	for _, id := range slices.Compact(tx.parents) {

@@ -205,7 +205,7 @@ func (tx *transaction) raise(r WarningRaise) error {
 
 // emitWarning adds the event warning-created or warning-resolved. Its context suffices for a notification.
 func (tx *transaction) emitWarning(w *Warning, what string) {
-	if !tx.has(FeatureNotifications) {
+	if !tx.has(featureNotifications) {
 		return
 	}
 	context := map[string]any{"type": w.Type, "severity": w.Severity, "message": w.Message, "location": tx.view().MemberName(w.Member)}

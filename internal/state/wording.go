@@ -8,7 +8,7 @@ import (
 	"incusd/api"
 )
 
-// Before FeatureReasonOnly, the text of a rejection is stored in the request table, where its length decides which requests
+// Before featureReasonOnly, the text of a rejection is stored in the request table, where its length decides which requests
 // are evicted. Members that stored different texts could disagree on whether a resent command is a duplicate. The commands
 // therefore keep the texts of command versions 1 to 3, and reword translates them where they leave the package. A rejection
 // that only a later version can produce needs no translation: change its text in place.
@@ -85,7 +85,7 @@ func formatArgs(text string, literals []string) (args []string, ok bool) {
 // reworded returns current, or released while an older member is in the cluster. It is for a change that rewordings
 // cannot express, such as a part of a text, or a text that depends on the state.
 func (tx *readTx) reworded(released, current string) string {
-	if tx.has(FeatureIncusMessages) {
+	if tx.has(featureIncusMessages) {
 		return current
 	}
 	return released
@@ -93,7 +93,7 @@ func (tx *readTx) reworded(released, current string) string {
 
 // entityExists rejects a name that another entity of e's kind has.
 func (tx *readTx) entityExists(e *Entity, name string) error {
-	if e.Kind == EntityVolume && tx.has(FeatureIncusMessages) {
+	if e.Kind == EntityVolume && tx.has(featureIncusMessages) {
 		return api.Errorf(api.Conflict, "Volume by that name already exists: %s", name)
 	}
 	return api.Errorf(api.Conflict, "%s %q already exists", e.kindTitle(), name)

@@ -243,7 +243,7 @@ func (p *planner) importForwards() {
 			continue // the network has a conflict
 		}
 		p.checkTargets(r, &f, &own, theirs)
-		f.NetworkID, f.Lessees = theirs.ID, nil // the new member reports them again, once the cluster can store them
+		f.NetworkID, f.Lessees = theirs.ID, nil      // the new member reports them again, once the cluster can store them
 		if f.MemberID != "" || !theirs.IsOverlay() { // a floating address stays one
 			f.MemberID = p.req.MemberID
 		}

@@ -15,9 +15,6 @@ var version string
 //go:embed VERSION
 var release string
 
-// Unnumbered stands for the version of a member whose build is from before there were versions.
-const Unnumbered = "unnumbered"
-
 // Version returns the version of this program, such as 1.2.0, or 1.2.0+5.g1a2b3c4 for the fifth commit after that. The go
 // command does not count commits, so a program that was built without make has 1.2.0+g1a2b3c4.
 func Version() string {
