@@ -36,32 +36,29 @@ func mountExisting(ctx context.Context, d VolumeDriver, p Pool, v Volume) (strin
 
 // Stamp returns a number that changes with any file of a volume, without reading their content. It is 0 for a block volume.
 func (m *Manager) Stamp(ctx context.Context, p Pool, v Volume) (stamp uint64, err error) {
-	if err := v.validate(); err != nil || v.isBlock() {
-		return 0, err
+	if v.isBlock() {
+		return 0, v.validate()
 	}
-	err = m.usePool(ctx, p, func(d driver) error {
-		path, err := m.openContent(ctx, d, p, v)
-		if err == nil {
-			stamp, err = compare.Stamp(ctx, compare.Tree{Path: path})
-		}
-		return err
-	})
-	return stamp, err
+	return m.checksum(ctx, p, v, compare.Stamp)
 }
 
 // Digest reads a whole file system volume, and returns a checksum that its copies on any host have too; see compare.Digest.
 func (m *Manager) Digest(ctx context.Context, p Pool, v Volume) (digest uint64, err error) {
+	return m.checksum(ctx, p, v, compare.Digest)
+}
+
+func (m *Manager) checksum(ctx context.Context, p Pool, v Volume, of func(context.Context, compare.Tree) (uint64, error)) (sum uint64, err error) {
 	if err := v.validate(); err != nil {
 		return 0, err
 	}
 	err = m.usePool(ctx, p, func(d driver) error {
 		path, err := m.openContent(ctx, d, p, v)
 		if err == nil {
-			digest, err = compare.Digest(ctx, compare.Tree{Path: path})
+			sum, err = of(ctx, compare.Tree{Path: path})
 		}
 		return err
 	})
-	return digest, err
+	return sum, err
 }
 
 // requireVolume fails with api.NotFound if a volume is missing. The caller holds the volume's lock.
