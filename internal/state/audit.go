@@ -246,7 +246,7 @@ func (l *logs) lastAudit() (last uint64) {
 func (v *View) AuditCompleteSince() (time.Time, bool) {
 	mayHaveEvicted := func(p *auditPart) bool { return *p.size(&v.counts) > p.limit/2 }
 	switch {
-	case !v.Has(featureAudit), mayHaveEvicted(restrictedAudit):
+	case mayHaveEvicted(restrictedAudit):
 		return time.Time{}, false
 	case mayHaveEvicted(mainAudit):
 		return v.logs.audit[mainAudit.index].at(0).Entries[0].Time, true

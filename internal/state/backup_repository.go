@@ -115,9 +115,6 @@ type BackupRepositoryCreate struct {
 
 // CheckNewBackupRepository returns the error with which "backup-repository.create" would reject b. The ID may be empty.
 func (v *View) CheckNewBackupRepository(b *BackupRepositoryCreate) error {
-	if !v.Has(featureOffsiteBackups) {
-		return api.Errorf(api.UpgradeUnfinished, "A backup repository can be added only when all members are upgraded")
-	}
 	if err := api.ValidateName(b.Name); err != nil {
 		return api.Errorf(api.NameInvalid, "Invalid backup repository name %.80q: %v", b.Name, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"incusd/api"
@@ -170,19 +169,15 @@ func (tx *transaction) setLatestBackup(subject, repository string, latest Backup
 	tx.storeBackupStatus(status.with(repository, status.In(repository).withLatest(latest)))
 }
 
-// CheckBackupKeys rejects a change of the keys of backups while a member would ignore them. Unless the object is new, it also
-// rejects an unknown repository. A new one may come from another cluster, and only raises a warning.
+// CheckBackupKeys rejects a change to an unknown repository, unless the object is new. A new one may come from another cluster, and
+// only raises a warning.
 func (v *View) CheckBackupKeys(before, after map[string]string, isNew bool) error {
-	for _, key := range slices.Sorted(maps.Keys(after)) {
-		option := strings.TrimPrefix(key, "volume.") // a pool has defaults for its volumes
-		switch {
-		case !strings.HasPrefix(option, "backups.") || after[key] == "" || after[key] == before[key]:
-		case !v.Has(featureOffsiteBackups):
-			return api.Errorf(api.UpgradeUnfinished, "The key %q cannot be set until all members are upgraded", key)
-		case option == api.BackupsRepository && !isNew:
-			if _, err := v.BackupRepository(after[key]); err != nil {
-				return err
-			}
+	for _, key := range []string{api.BackupsRepository, "volume." + api.BackupsRepository} { // a pool has defaults for its volumes
+		if isNew || after[key] == "" || after[key] == before[key] {
+			continue
+		}
+		if _, err := v.BackupRepository(after[key]); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -89,8 +89,6 @@ func (v *View) addressObstacle(i *Instance, device map[string]string, f family, 
 		return "another instance has it"
 	case v.read().isReservedForOther(bridgeAddress{networkID: network.ID, address: address.String()}, i.Project):
 		return "it is reserved for another project"
-	case !v.Has(featureImportIdentity):
-		return "not all cluster members are upgraded"
 	}
 	return ""
 }

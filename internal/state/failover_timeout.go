@@ -24,12 +24,8 @@ func (v *View) FailoverTimeout() lease.Timeout {
 	return lease.DefaultTimeout
 }
 
-// FailoverGrace returns how long a holder waits for an owner after a power failure of all members. It is 0 while the cluster
-// has older members, which cannot report that they have stayed up.
+// FailoverGrace returns how long a holder waits for an owner after a power failure of all members.
 func (v *View) FailoverGrace() time.Duration {
-	if !v.Has(featureFailoverTiming) {
-		return 0
-	}
 	if seconds, err := strconv.ParseInt(v.ConfigOf(FailoverGrace)[FailoverGrace], 10, 32); err == nil {
 		return time.Duration(seconds) * time.Second
 	}

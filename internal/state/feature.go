@@ -43,7 +43,6 @@ const (
 	featureIncusMessages   Feature = 3 // some rejections have Incus's text
 	featureInstanceChecks  Feature = 3 // further rules for root disks, rebuilds and restricted projects
 	featureInstanceRecords Feature = 3 // generations, pending operations, and failed or implicit deletions
-	featureMoves           Feature = 3
 	featureOverlays        Feature = 3
 	featurePlacementKeys   Feature = 3 // instance keys that name a member or a cluster group
 	featureReplication     Feature = 3
@@ -55,9 +54,7 @@ const (
 	featureACLs               Feature = 4 // network ACLs and address sets
 	featureApplications       Feature = 4 // OCI images and application containers
 	featureExpiryOffsets      Feature = 4 // a snapshot's expiry keeps its UTC offset
-	featureFailoverTiming     Feature = 4 // a configurable timeout, and the grace period after a power failure
 	featureForgetOrigin       Feature = 4 // a graceful removal clears EvacuationOriginKey
-	featureImportIdentity     Feature = 4 // an import keeps the addresses of NICs and the origin of snapshots
 	featureMissingData        Feature = 4 // records without data are marked, and can be refilled
 	featureNotifications      Feature = 4 // webhooks, and the events of new and resolved warnings
 	featureOffsiteBackups     Feature = 4 // backup repositories, and the keys backups.*

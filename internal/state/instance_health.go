@@ -1,7 +1,5 @@
 package state
 
-import ()
-
 // Types of warnings that the owner of an instance raises and resolves. The leader resolves those that View.WantsRunningOn rejects.
 const (
 	WarnUnhealthy = "Instance unhealthy"

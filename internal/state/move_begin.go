@@ -109,10 +109,6 @@ func errVolumeExists(place VolumePlace) error {
 func (v *View) TryMove(b MoveBegin) (*Move, *View, error) {
 	var m *Move
 	after, err := v.simulate(func(tx *transaction) (err error) {
-		if !tx.has(featureMoves) {
-			return api.Errorf(api.UpgradeUnfinished,
-				"Moving instances and storage volumes requires that all members run a version that supports it")
-		}
 		if m, err = tx.draftMove(&b); err == nil {
 			err = tx.relocate(m)
 		}

@@ -5,10 +5,6 @@ import "incusd/api"
 // CheckFill is a pre-check of the command that creates a volume with Filling; the command checks again.
 func (v *View) CheckFill(b *EntityCreate) error {
 	tx := v.read()
-	if !tx.has(featureBackups) {
-		return api.Errorf(api.UpgradeUnfinished,
-			"Copying and importing storage volumes requires that all members run a version that supports it")
-	}
 	if e, taken := tx.named(b.Kind, b.Project, b.Pool, b.Name, b.MemberID); taken {
 		return tx.entityExists(e, b.Name)
 	}
