@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/state"
 )
 
 // membershipRoutes need no service, so they answer while the store is outdated.
@@ -24,7 +25,7 @@ const forcedRemoval = "DELETE /1.0/cluster/members/{name}"
 
 // refuseOutdated refuses all other calls until the format of an outdated store is raised.
 func (s *Server) refuseOutdated(route *Route, r *http.Request, who *caller) error {
-	if !s.cfg.Store.Local().IsOutdated() {
+	if view := s.cfg.Store.Local(); !view.Loaded() || view.CommandVersion() >= state.MinCommandVersion {
 		return nil
 	}
 	call := route.Method + " " + route.Path

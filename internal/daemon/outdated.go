@@ -74,11 +74,9 @@ func (d *Daemon) probeMembers(ctx context.Context, view *raftstore.View) (old, s
 	return old, silent
 }
 
-// checkFormat fails while the store is outdated. It gives a daemon that has just started the time to raise the format.
+// checkFormat fails while the store is outdated. It first gives a daemon that has just started the time to apply its log, and to
+// raise the format.
 func (d *Daemon) checkFormat(ctx context.Context) error {
-	if !d.current.Local().IsOutdated() {
-		return nil
-	}
 	select {
 	case <-d.ready:
 	case <-ctx.Done():

@@ -74,10 +74,11 @@ func (v *View) OutdatedError() *api.Error {
 const UpgradeAdvice = "stop incusd on all members, and upgrade them together; or upgrade all of them to 0.5.0 first"
 
 // membershipKinds are the commands that an outdated store accepts: those that keep its quorum, remove a member that will never be
-// upgraded, and raise the format. Every release can decode them.
+// upgraded, and raise the format. A standalone server repeats "cluster.init" if it has started without knowing its log to be
+// committed. Every release can decode them.
 var membershipKinds = []string{
 	KindLeaderElected, KindLeaderSweep, KindMemberLiveness, KindMemberRole, KindMemberStopping, KindMemberAddress, KindMemberReadmit,
-	KindMemberLeave, KindMemberRemove, KindClusterUpgrade,
+	KindMemberLeave, KindMemberRemove, KindClusterUpgrade, KindClusterInit,
 }
 
 // CheckFormat fails with api.StoreTooNew if the cluster has a command version that this build lacks, as after a downgrade.

@@ -154,7 +154,10 @@ func fill(members []*servers.Server) {
 	first.Incus("storage", "create", "local", "dir", "user.a=1")
 	first.Incus("storage", "volume", "create", "local", "photos", "size=1GB", "--target", members[1].Name)
 	first.Incus("project", "create", "shop", "-c", "limits.disk=1GiB", "-c", "restricted=true")
-	first.Incus("storage", "volume", "create", "local", "wares", "size=2GiB", "--project", "shop")
+	wares := []string{"storage", "volume", "create", "local", "wares", "--project", "shop"}
+	if _, err := first.Try(first.T.Context(), append(wares, "size=2GiB")...); err != nil { // only the first release ignores the limit
+		first.Incus(append(wares, "size=1GiB", "--target", first.Name)...)
+	}
 	first.Incus("profile", "device", "add", "default", "root", "disk", "path=/", "pool=local", "--project", "shop")
 	first.Incus("profile", "create", "web")
 	first.Incus("profile", "set", "web", "limits.cpu=2")
