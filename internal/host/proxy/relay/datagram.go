@@ -161,13 +161,13 @@ func (r *relay) reply(s *session, server conn) {
 			m.release()
 			return
 		}
+		r.sessions.Lock()
+		r.touch(s) // before the reply, or it could overtake the use of another session that follows it
+		r.sessions.Unlock()
 		if _, _, err := s.listener.WriteMsgUDPAddrPort(m.data, source, s.client); err != nil {
 			_, _ = s.listener.WriteToUDPAddrPort(m.data, s.client) // a broadcast address cannot be a source
 		}
 		m.release()
-		r.sessions.Lock()
-		r.touch(s)
-		r.sessions.Unlock()
 	}
 }
 
