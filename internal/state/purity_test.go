@@ -174,7 +174,7 @@ func underlying(t types.Type) types.Type {
 // call finds iterators over maps outside slices.Sorted.
 func (p *purity) call(n *ast.CallExpr) {
 	switch name := calledName(n); name {
-	case "slices.Sorted":
+	case "slices.Sorted", "slices.SortedFunc":
 		for _, arg := range n.Args {
 			p.sorted[arg] = true
 		}
