@@ -77,7 +77,8 @@ package-%:
 	$(if $(CROSSBIN),GOARCH=$* $(GOBUILD) -o "$(CROSSBIN)/" ./cmd/incusd ./cmd/incus)
 	@BIN="$(BIN)" CROSSBIN="$(CROSSBIN)" GOARCH=$* DIST="$(DIST)" VERSION="$(VERSION)" scripts/package
 
-check: vet ## run the quick tests, go vet and the format check; make test runs the full suite
+# The build comes first, or the two go commands of the tests would each compile the same packages.
+check: format build ## build, and run the quick tests and the format check; make test runs the full suite
 	@scripts/test-tools check
 	GO="$(GO)" scripts/test quick
 
@@ -106,13 +107,13 @@ test-vm: test-tools ## test in QEMU guests; RUN=PATTERN selects, VM_KEEP=1 keeps
 	scripts/test-tools vm
 	$(STATIC) $(GO) test -tags vm -count=1 -v -timeout 8h ./test/vm -run '$(value RUN)'
 
-.PHONY: vet
-vet:
-	$(STATIC) $(GO) vet -tags vm ./...
+.PHONY: format
+format:
 	@unformatted=$$(gofmt -l $$($(GO) list -tags vm -f '{{.Dir}}' ./...)); \
 	if [ -n "$$unformatted" ]; then echo "gofmt -w is due for:"; echo "$$unformatted"; exit 1; fi
 
-lint: vet ## go vet, gofmt, staticcheck, shellcheck, and the types and style of the web interface
+lint: format ## go vet, gofmt, staticcheck, shellcheck, and the types and style of the web interface
+	$(STATIC) $(GO) vet -tags vm ./...
 	$(STATIC) $(GO) run $(STATICCHECK) -tags vm ./...
 	scripts/test-tools lint
 	shellcheck $$(grep -rlE '^#!.*sh$$' .ci scripts packaging)

@@ -56,7 +56,6 @@ func (b *slowFixture) requireCurrent(value string) {
 	}
 }
 
-//test:quick
 func TestProposeReturnsWhenTheProposerHasAppliedTheCommand(t *testing.T) {
 	withSlowFollower(t, 3*time.Second, func(t *testing.T, b *slowFixture) {
 		must(t, b.set(b.slow, "user.x", "1"))

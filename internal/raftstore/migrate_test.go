@@ -248,7 +248,6 @@ func TestMissingOrTruncatedJournalIsRefused(t *testing.T) {
 	}
 }
 
-//test:quick
 func TestInterruptedMigrationIsCompleted(t *testing.T) {
 	for steps := range 4 {
 		t.Run(fmt.Sprintf("after %d steps", steps), func(t *testing.T) {

@@ -88,7 +88,6 @@ func rules(t *testing.T) string {
 	return string(out)
 }
 
-//test:quick
 func TestBridgeLivesFromCreateToDelete(t *testing.T) {
 	m := newTestManager(t, t.TempDir(), "c1")
 	n := bridge("br0", map[string]string{"bridge.mtu": "1400", "ipv6.address": "fd42:1::1/64"})

@@ -107,7 +107,6 @@ func (p pairs) Adjust(_ context.Context, to string) error {
 	return nil
 }
 
-//test:quick
 func TestNetworkInterfacesComeAndGoWhileTheContainerRuns(t *testing.T) {
 	r, s := newContainer(t)
 	plugs := pairs{refused: "c"}

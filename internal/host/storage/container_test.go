@@ -75,7 +75,6 @@ func mountPath(t *testing.T, m *Manager, p Pool, r Volume) string {
 	return path
 }
 
-//test:quick
 func TestConformanceContainersOfOneImageAreIndependent(t *testing.T) {
 	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
 		image := &testImage{}

@@ -17,7 +17,6 @@ func TestDefaultTimeoutHasTheReleasedPeriods(t *testing.T) {
 	}
 }
 
-//test:quick
 func TestPeriodsGrowWithTheTimeoutAndKeepTheirMargins(t *testing.T) {
 	var before [4]time.Duration
 	for seconds := int(MinTimeout); seconds <= int(MaxTimeout); seconds++ {
