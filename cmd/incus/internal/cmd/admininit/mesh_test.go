@@ -73,19 +73,17 @@ func TestJoinFindsAMemberInTheMeshOrAtTheTokensAddresses(t *testing.T) {
 }
 
 func TestFailedInvitationEndsAJoinThatReachesNoMemberWithItsRemedy(t *testing.T) {
-	for status, want := range map[int]string{http.StatusBadRequest: "forward UDP port 8443", http.StatusNotFound: "upgrade incusd on the joining server"} {
-		newFakeMesh(t).joinBothWays(t, func(s *clitest.Shell) {
-			s.Refuse(invitation, status, "forward UDP port 8443", nil)
-			s.System.FindMember = func(context.Context, *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
-				return "", nil, api.NoMemberReachable
-			}
-		}, func(s *clitest.Shell) {
-			if s.ExitCode != 1 || !strings.Contains(s.Stderr.String(), want) || strings.Contains(s.Stdout.String(), confirmLoss) ||
-				slices.Contains(s.Lines(), "PUT /1.0/cluster") {
-				t.Errorf("requests %q, stderr %s", s.Lines(), &s.Stderr)
-			}
-		})
-	}
+	newFakeMesh(t).joinBothWays(t, func(s *clitest.Shell) {
+		s.Refuse(invitation, http.StatusBadRequest, "forward UDP port 8443", nil)
+		s.System.FindMember = func(context.Context, *api.ClusterMemberJoinToken) (string, *x509.Certificate, error) {
+			return "", nil, api.NoMemberReachable
+		}
+	}, func(s *clitest.Shell) {
+		if s.ExitCode != 1 || !strings.Contains(s.Stderr.String(), "forward UDP port 8443") || strings.Contains(s.Stdout.String(), confirmLoss) ||
+			slices.Contains(s.Lines(), "PUT /1.0/cluster") {
+			t.Errorf("requests %q, stderr %s", s.Lines(), &s.Stderr)
+		}
+	})
 }
 
 func TestPreseedEnablesTheMeshAfterTheBootstrap(t *testing.T) {

@@ -12,13 +12,11 @@ export class APIError extends Error {
    * @param {string} message
    * @param {number} status
    * @param {string} hint the next step
-   * @param {string} [reason] the server's reason code
    */
-  constructor(message, status, hint, reason) {
+  constructor(message, status, hint) {
     super(message);
     this.status = status;
     this.hint = hint;
-    this.reason = reason;
   }
 }
 
@@ -94,7 +92,7 @@ async function send(method, url, body, headers, timeout = method === "GET" ? rea
 function refusal(text, status) {
   try {
     const envelope = JSON.parse(text);
-    return new APIError(envelope.error, envelope.error_code, envelope.metadata?.hint ?? "", envelope.metadata?.reason);
+    return new APIError(envelope.error, envelope.error_code, envelope.metadata?.hint ?? "");
   } catch {
     return new APIError(text.slice(0, 300), status, ""); // a proxy has answered
   }
