@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"time"
@@ -45,16 +44,20 @@ func (d *Daemon) reportUpgradeObstacle(ctx context.Context) {
 	}
 	if len(silent) > 0 {
 		obstacle.Message += "; members that do not answer: " + strings.Join(silent, ", ")
-		obstacle.Hint += fmt.Sprintf(". If a member will never return: incus cluster remove --force %s", silent[0])
+		remedy := "incus cluster remove --force " + silent[0]
+		if !view.HasQuorum() {
+			remedy = "see docs/how-to/quorum-loss.md"
+		}
+		obstacle.Hint += ". If a member will never return: " + remedy
 	}
-	if last := d.upgradeObstacle.Swap(obstacle); ctx.Err() == nil && (last == nil || last.Message != obstacle.Message) {
+	if last := d.upgradeObstacle.Swap(obstacle); ctx.Err() == nil && (last == nil || last.Message != obstacle.Message || last.Hint != obstacle.Hint) {
 		d.log.Error("services are not started", "err", obstacle.Message, "hint", obstacle.Hint)
 	}
 }
 
 // probeMembers returns the names of the members whose release is too old, and of those that do not answer.
 func (d *Daemon) probeMembers(ctx context.Context, view *raftstore.View) (old, silent []string) {
-	members := view.Members()
+	members := append(view.Members(), view.Joining()...)
 	results := make([]error, len(members))
 	var probes sync.WaitGroup
 	for n, m := range members {

@@ -17,6 +17,8 @@ func (t *term) finishUpgrade(ctx context.Context) {
 		if next := t.nextFormat(view.View); next.Version > view.CommandVersion() && !view.HoldsFormat() {
 			if err := t.propose(ctx, state.KindClusterUpgrade, next); err == nil {
 				t.env.Log.Info("All members are upgraded", "command_version", next.Version)
+			} else if ctx.Err() == nil {
+				t.env.Log.Warn("The store's format was not raised; retrying", "err", err)
 			}
 		}
 		if !sleep(ctx, t.set.RetryInterval, view.WatchMembers()) {

@@ -24,7 +24,7 @@ const (
 
 func priorityOf(kind string) priority {
 	switch kind {
-	case state.KindInstancePower, state.KindImageFiles, state.KindClusterInit, state.KindLeaderSweep,
+	case state.KindInstancePower, state.KindImageFiles, state.KindClusterInit, state.KindClusterUpgrade, state.KindLeaderSweep,
 		state.KindMemberLiveness, state.KindMemberRole, state.KindMemberStopping, state.KindMemberAddress, state.KindMemberAbort,
 		state.KindMoveFinish, state.KindMoveAbort, state.KindMoveClean,
 		state.KindLeaseChange, state.KindReplicaPromote, state.KindReplicaActivate, state.KindReplicaClean,
