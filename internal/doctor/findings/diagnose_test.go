@@ -1083,10 +1083,14 @@ func TestDiagnose(t *testing.T) {
 }
 
 func TestEveryCodeIsFoundInSomeCase(t *testing.T) {
-	seen := make(map[Code]bool)
+	all := []*Evidence{withSlowMember()}
 	for _, tt := range cases {
 		e := healthy(tt.size)
 		tt.do(e)
+		all = append(all, e)
+	}
+	seen := make(map[Code]bool)
+	for _, e := range all {
 		for _, f := range slices.Concat(Diagnose(*e), uncheckedWrites(*e), uncomparedStates(*e)) {
 			seen[Code(f.Code)] = true
 		}
@@ -1102,12 +1106,16 @@ func TestEveryCodeIsFoundInSomeCase(t *testing.T) {
 	}
 }
 
-func TestNoteAboutASlowMembersWritesNamesTheCommand(t *testing.T) {
+func withSlowMember() *Evidence {
 	e := healthy(3)
 	e.down("m2", api.ReachSilent)
 	e.member("m2").Slow = []Slowness{{Cause: CauseCPU}}
 	e.wrote()
-	if notes := uncheckedWrites(*e); len(notes) != 1 || notes[0].NextStep != "run on m2: incus cluster doctor" {
+	return e
+}
+
+func TestNoteAboutASlowMembersWritesNamesTheCommand(t *testing.T) {
+	if notes := uncheckedWrites(*withSlowMember()); len(notes) != 1 || notes[0].NextStep != "run on m2: incus cluster doctor" {
 		t.Errorf("notes %+v", notes)
 	}
 }
