@@ -19,7 +19,7 @@ func forwardPart(f api.NetworkForward) api.NetworkForwardPut { return f.NetworkF
 
 func (s *Server) forwardRef(c *call, project string) forwards.Ref {
 	return forwards.Ref{
-		Project: project, Network: c.name("name"), Listen: c.name("address"), Target: s.targetOf(c), Leases: s.leasesByMember(c, project),
+		Project: project, Network: c.name("name"), Listen: c.name("address"), Target: s.targetOf(c), Leases: s.leasesOn(c, project),
 	}
 }
 

@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -165,10 +166,22 @@ func (s *Server) leasesByMember(c *call, project string) func(*raftstore.View) m
 		if own, err := s.cfg.Entities.NetworkLeases(c.Context(), project, c.name("name")); err == nil {
 			byMember[s.cfg.Store.ID()] = own
 		}
-		for m, theirs := range s.remoteLeases(c, view, project, c.name("name")) {
+		for m, theirs := range s.remoteLeases(c, s.online(view), project, c.name("name")) {
 			byMember[m.ID] = theirs
 		}
 		return byMember
+	}
+}
+
+// leasesOn returns a function that asks a member for the leases of the request's network; none if it does not answer.
+func (s *Server) leasesOn(c *call, project string) func(view *raftstore.View, member string) []api.NetworkLease {
+	return func(view *raftstore.View, member string) []api.NetworkLease {
+		if member == s.cfg.Store.ID() {
+			own, _ := s.cfg.Entities.NetworkLeases(c.Context(), project, c.name("name"))
+			return own
+		}
+		asked := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return m.ID != member })
+		return slices.Concat(slices.Collect(maps.Values(s.remoteLeases(c, asked, project, c.name("name"))))...)
 	}
 }
 
@@ -252,14 +265,14 @@ func (s *Server) collectLeases(c *call, view *raftstore.View, project, network s
 	if err != nil || onlyHere {
 		return leases, err
 	}
-	for _, theirs := range s.remoteLeases(c, view, project, network) {
+	for _, theirs := range s.remoteLeases(c, s.online(view), project, network) {
 		leases = append(leases, slices.DeleteFunc(theirs, isGateway)...)
 	}
 	return leases, nil
 }
 
-// remoteLeases returns the leases of the other members that answer.
-func (s *Server) remoteLeases(c *call, view *raftstore.View, project, network string) map[*state.Member][]api.NetworkLease {
+// remoteLeases returns the leases of those members that answer.
+func (s *Server) remoteLeases(c *call, members []*state.Member, project, network string) map[*state.Member][]api.NetworkLease {
 	path := resource("networks", network) + "/leases?project=" + url.QueryEscape(project)
-	return askAll(c.Context(), s, s.online(view), peer.Get[[]api.NetworkLease](path))
+	return askAll(c.Context(), s, members, peer.Get[[]api.NetworkLease](path))
 }

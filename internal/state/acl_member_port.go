@@ -101,7 +101,7 @@ func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]st
 			own = append(own, known.Address)
 		}
 		if !bridge.IsOverlay() {
-			all = append(all, f.leasedPorts(i.MemberID, bridge, known, family)...)
+			all = append(all, f.leasedPorts(i.MemberID, bridge, known, family, devices[nic])...)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -125,7 +125,7 @@ func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]st
 
 // leasedPorts returns the forwards to the lease of a NIC on an ordinary bridge. A NIC without a configured address also gets those
 // to an address that no NIC is known to have had, such as a DHCPv6 lease or one that a guest has chosen.
-func (f *bypassFinder) leasedPorts(member string, bridge *Entity, nic BridgedNIC, of family) (all []memberPort) {
+func (f *bypassFinder) leasedPorts(member string, bridge *Entity, nic BridgedNIC, of family, device map[string]string) (all []memberPort) {
 	targets := f.targetsOn(bridge)
 	for _, address := range slices.SortedFunc(maps.Keys(targets), netip.Addr.Compare) {
 		for _, t := range targets[address] {
@@ -137,7 +137,7 @@ func (f *bypassFinder) leasedPorts(member string, bridge *Entity, nic BridgedNIC
 			switch {
 			case isLeased && lessee == nic.HWAddr:
 				all = append(all, memberPort{byForward, nic.Device, t.forward.Listen, t.service})
-			case isLeased || isReserved || nic.Address.IsValid() || !f.view.Has(FeatureLeasedTargets):
+			case isLeased || isReserved || device[string(of)+".address"] != "" || !f.view.Has(FeatureLeasedTargets):
 			case !f.isConfigured(bridge, member, address):
 				all = append(all, memberPort{byUnknownTarget, nic.Device, t.forward.Listen, t.service})
 			}

@@ -118,6 +118,32 @@ func TestForwardToALeaseIsRefusedBesideARuleOfItsLessee(t *testing.T) {
 	}
 }
 
+func TestUnknownTargetBlocksNoNewContainer(t *testing.T) {
+	w := withLeasingContainers(t)
+	w.must(KindInstanceUpdate, w.editDevices("i1", func(devices map[string]map[string]string) { devices["eth0"] = nicOf() }))
+	w.must(ACLs.Command("update"), w.ingressUpdate("action=reject source=10.0.0.0/24"))
+	w.forward("id1", "192.0.2.50", "tcp 80 10.0.0.99")
+	w.launchOnBridge(4, "id1", ACLsKey+"=web")
+}
+
+func TestFormerStaticTargetStaysWithItsNIC(t *testing.T) {
+	w := withLeasingContainers(t)
+	w.forward("id1", "192.0.2.50", "tcp 80 10.0.0.3")
+	w.must(ACLs.Command("update"), w.ingressUpdate("action=reject source=10.0.0.0/24"))
+	change := func(settings ...string) InstanceUpdate {
+		return w.editDevices("i3", func(devices map[string]map[string]string) { devices["eth0"] = nicOf(settings...) })
+	}
+	w.must(KindInstanceUpdate, change())
+	w.rejectedWith(`forward 192.0.2.50 to instance "c3"`, KindInstanceUpdate, change(ACLsKey+"=web"))
+}
+
+func TestUnknownIPv6TargetCountsBesideAnAutoconfiguredAddress(t *testing.T) {
+	w := withOverlay(t, "bridge.mode=", "ipv6.address=fd42::1/64", "ipv6.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf("action=reject source=fd42::/64")})
+	w.launchOnBridge(1, "id1", ACLsKey+"=web")
+	w.rejectedWith("unknown NIC", KindForwardCreate, ForwardCreate{forwardOf("id1", "2001:db8::50", "tcp 80 fd42::abcd")})
+}
+
 func TestReportedLesseeRevealsABypassAndSurvivesAnUpdate(t *testing.T) {
 	w := withLeasingContainers(t)
 	report := ForwardReserve{NetworkID: "br0", MemberID: "id1", Address: "10.0.0.52", Project: "default", HWAddr: macOf(2)}

@@ -184,11 +184,15 @@ func (tx *transaction) permitRelays(i *Instance, before, after *bypassFinder) er
 	var had []RelayBypass
 	// An instance gets its forwards back when it returns to their member, or is restored with its addresses.
 	returns := len(tx.importedAddresses) > 0
-	if former, ok := instanceTable.get(tx.before, primary, i.ID); ok {
+	former, existed := instanceTable.get(tx.before, primary, i.ID)
+	if existed {
 		had, returns = before.bypasses(former), former.MemberID != i.MemberID
 	}
 	for _, b := range has {
 		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) || returns && (b.kind == byForward || b.kind == byUnknownTarget) {
+			continue
+		}
+		if b.kind == byUnknownTarget && !existed { // DHCP gives a new NIC no target
 			continue
 		}
 		if b.kind != byRelay && tx.createsEntity() { // an unrelated instance must not block a new network

@@ -92,6 +92,10 @@ func (tx *transaction) followReservations(strict bool) error {
 				return err
 			}
 			tx.reserve(at.bridgeAddress, formerProject)
+			if at.member != "" && tx.has(FeatureLeasedTargets) { // DHCP keeps the address for that NIC
+				former, _ := instanceTable.get(tx.before, primary, id)
+				tx.recordLessee(at.bridgeAddress, canonicalMAC(former.HWAddr(at.device, expanded(tx.before, former).Devices[at.device])))
+			}
 		}
 		for _, at := range has {
 			if strict && at.member != "" && !includesAddress(had, at) && tx.isReservedForOther(at.bridgeAddress, project) {
@@ -198,14 +202,19 @@ func applyForwardReserve(tx *transaction, b *ForwardReserve) (any, error) {
 	}
 	at := bridgeAddress{b.NetworkID, b.MemberID, b.Address}
 	tx.reserve(at, b.Project)
+	tx.recordLessee(at, b.HWAddr)
+	return nil, nil
+}
+
+// recordLessee follows reserve.
+func (tx *transaction) recordLessee(at bridgeAddress, mac string) {
 	for _, f := range tx.forwardsAt(at) {
-		if f.Reserved[b.Address] == b.Project && f.Lessees[b.Address] != b.HWAddr {
+		if f.Reserved[at.address] != "" && f.Lessees[at.address] != mac {
 			next := *f
-			next.Lessees = collect.Merge(f.Lessees, map[string]string{b.Address: b.HWAddr})
+			next.Lessees = collect.Merge(f.Lessees, map[string]string{at.address: mac})
 			forwardTable.put(tx, &next)
 		}
 	}
-	return nil, nil
 }
 
 // IsReserved reports whether a forward has the reservation already.

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"incusd/api"
 	"incusd/internal/base/collect"
@@ -22,8 +23,8 @@ type resolver struct {
 	network *state.Entity
 	key     state.ForwardKey
 	listen  netip.Addr
-	// leases is nil until ref.Leases has been called.
-	leases map[string][]api.NetworkLease
+	// leases returns those on the forward's member, which it asks once.
+	leases func() []api.NetworkLease
 }
 
 // resolveNames returns the row of a forward, with an address for each target that names an instance in the project of ref.
@@ -34,6 +35,7 @@ func resolveNames(view *raftstore.View, ref Ref, key state.ForwardKey, put api.N
 		return f, err // the command rejects other networks
 	}
 	r := resolver{view: view, ref: ref, network: network, key: key}
+	r.leases = sync.OnceValue(func() []api.NetworkLease { return ref.Leases(view, key.MemberID) })
 	if r.listen, err = state.ListenAddress(key.Listen); err != nil {
 		return f, err
 	}
@@ -56,19 +58,12 @@ func (r *resolver) lessees(targets []netip.Addr) (all map[string]string) {
 	if len(targets) == 0 || r.network.IsOverlay() || !r.listen.Is4() || !r.view.Has(state.FeatureLeasedTargets) {
 		return nil
 	}
-	for _, lease := range r.leasesOn(r.key.MemberID) {
+	for _, lease := range r.leases() {
 		if address, err := netip.ParseAddr(lease.Address); err == nil && lease.Hwaddr != "" && slices.Contains(targets, address) {
 			collect.Put(&all, lease.Address, lease.Hwaddr)
 		}
 	}
 	return all
-}
-
-func (r *resolver) leasesOn(member string) []api.NetworkLease {
-	if r.leases == nil {
-		r.leases = r.ref.Leases(r.view)
-	}
-	return r.leases[member]
 }
 
 // resolve returns the address for a target. An instance name has neither dots nor colons, so no text is both a name and an
@@ -100,7 +95,7 @@ func (r *resolver) resolve(target string) (string, error) {
 		if nic.Address.IsValid() {
 			return nic.Address.String(), nil
 		}
-		if address := r.leaseOf(i, nic); address != "" {
+		if address := r.leaseOf(nic); address != "" {
 			return address, nil
 		}
 	}
@@ -121,11 +116,11 @@ func (r *resolver) version() string {
 
 // leaseOf returns the address that a NIC has leased from an ordinary bridge; "" if there is none. A DHCPv6 lease has no MAC
 // address, and its host name is the client's choice, so it is never attributed to an instance.
-func (r *resolver) leaseOf(i *state.Instance, nic state.BridgedNIC) string {
+func (r *resolver) leaseOf(nic state.BridgedNIC) string {
 	if r.network.IsOverlay() || !r.listen.Is4() || nic.HWAddr == "" {
 		return ""
 	}
-	for _, lease := range r.leasesOn(i.MemberID) {
+	for _, lease := range r.leases() {
 		if address, err := netip.ParseAddr(lease.Address); err == nil && address.Is4() && lease.Hwaddr == nic.HWAddr {
 			return lease.Address
 		}

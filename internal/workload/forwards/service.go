@@ -36,8 +36,8 @@ type Ref struct {
 	Project, Network, Listen string
 	// Target is the name of a member, or empty.
 	Target string
-	// Leases returns the network's DHCP leases by member ID. Create and Update need it for the targets on an ordinary bridge.
-	Leases func(*raftstore.View) map[string][]api.NetworkLease
+	// Leases returns the network's DHCP leases on a member. Create and Update need it for the targets on an ordinary bridge.
+	Leases func(view *raftstore.View, member string) []api.NetworkLease
 }
 
 // List returns the network of a reference, and its forwards on all members.
