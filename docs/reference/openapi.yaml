@@ -9694,6 +9694,9 @@ components:
             type: string
         message:
           type: string
+        offline:
+          description: '`offline` is true if the leader has declared the member offline, also while `status` shows a maintenance. Incus does not have this field.'
+          type: boolean
         roles:
           type: array
           nullable: true
@@ -9701,6 +9704,9 @@ components:
             type: string
         server_name:
           type: string
+        silent:
+          description: '`silent` is true if the member is online, but has stopped answering the leader. Incus does not have this field.'
+          type: boolean
         status:
           type: string
         url:
@@ -10020,7 +10026,7 @@ components:
           description: '`role` is voter, stand-by or spare.'
           type: string
         write:
-          description: '`write` is absent if the member has not reported, if too few voters have, or if the member''s release precedes 0.5.0.'
+          description: '`write` is absent if the member has not reported, or if too few voters have.'
           type: object
           nullable: true
           allOf:
@@ -10241,6 +10247,8 @@ components:
         code:
           description: '`code` is stable; docs/reference/findings.md lists them.'
           type: string
+        entity_id:
+          type: string
         instance:
           type: string
         members:
@@ -10252,9 +10260,12 @@ components:
         next_step:
           type: string
         project:
-          description: '`project` and `instance` name the instance of the code instance_down.'
+          description: '`project` and `instance` name the instance that is down (instance_down), or that should be moved (group_shares_member).'
           type: string
         severity:
+          type: string
+        warning_code:
+          description: A warning reports the same problem if it has this code and entity ID, and its location is the only one of `members`, or both are empty.
           type: string
     HostProblem:
       description: A HostProblem keeps containers on a host from starting, being confined or reaching the network, or affects one of its storage pools. `severity` and `code` are as in a Finding.
@@ -11606,7 +11617,7 @@ components:
           type: integer
           format: uint64
         election_timeout_ms:
-          description: '`election_timeout_ms` is the member''s election timeout. Releases before 0.5.0 omit it.'
+          description: '`election_timeout_ms` is the member''s election timeout.'
           type: integer
           format: int64
         last_index:
@@ -11708,7 +11719,7 @@ components:
           allOf:
             - $ref: '#/components/schemas/MemberRaft'
         round_trip_ms:
-          description: '`round_trip_ms` is the longest round trip between members that the member knows. The timeouts of its probes follow it. Releases before 0.5.0 omit it, and have fixed timeouts.'
+          description: '`round_trip_ms` is the longest round trip between members that the member knows. The timeouts of its probes follow it.'
           type: number
           format: double
           nullable: true
@@ -11744,10 +11755,10 @@ components:
           type: integer
           format: int64
         version:
-          description: '`version` is that of the protocol, and `build` that of the daemon itself. The first builds report no `build`.'
+          description: '`version` is that of the protocol, and `build` that of the daemon itself.'
           type: string
         voters:
-          description: '`voters` has the names of the voters according to the member''s log. Releases before 0.5.0 omit it.'
+          description: '`voters` has the names of the voters according to the member''s log.'
           type: array
           nullable: true
           items:
@@ -12468,6 +12479,9 @@ components:
       type: object
       required: [id, class, description, created_at, updated_at, status, status_code, resources, metadata, may_cancel, err, location]
       properties:
+        action:
+          description: '`action` is InstanceStatePut.`action` if the operation changes the state of instances. Incus does not have this field.'
+          type: string
         class:
           type: string
         created_at:
@@ -12526,6 +12540,9 @@ components:
           description: '`heartbeats` is the number of recently answered heartbeats; 0 unless the reporting member is the leader. `heartbeat_p90_ms` is the 90th percentile of their latency.'
           type: integer
           format: int64
+        hint:
+          description: '`hint` is the next step if name resolution is the cause of the failure; empty otherwise.'
+          type: string
         id:
           type: string
         name:
@@ -14254,7 +14271,7 @@ components:
           type: integer
           format: int64
         unavailable:
-          description: '`unavailable` names the members that have not answered, or whose release keeps no history. The series lack any time during which the instance ran there.'
+          description: '`unavailable` names the members that have not answered. The series lack any time during which the instance ran there.'
           type: array
           nullable: true
           items:
@@ -14264,10 +14281,16 @@ components:
       type: object
       required: [status, uuid, location, project, type, count, first_seen_at, last_seen_at, last_message, severity, entity_url]
       properties:
+        code:
+          description: '`code` is the stable name of the kind of problem; docs/reference/findings.md lists them. Incus does not have this field.'
+          type: string
         count:
           description: '`count` is how often the problem was seen.'
           type: integer
           format: int64
+        entity_id:
+          description: '`entity_id` tells apart the warnings with one code and location. For a diverged copy, it is the ID of the copy; any other value is opaque. Incus does not have this field.'
+          type: string
         entity_url:
           type: string
         first_seen_at:
