@@ -99,6 +99,7 @@ func checkOperations(t *testing.T, m *Manager, p Pool, volume func(name string) 
 	must(t, m.DeleteVolume(ctx, p, source))
 	requireFiles(clone, "bin early")
 	requireSize(clone, 64<<20)
+	requireFiles(resized, "bin early")
 
 	resized, renamed = sized(resized, "80MiB"), sized(renamed, "96MiB")
 	must(t, m.ResizeVolume(ctx, p, resized))
