@@ -29,7 +29,7 @@ func applyMemberAddress(tx *transaction, b *MemberAddress) (any, error) {
 	}
 	if other, ok := memberTable.get(tx.Txn, "address", b.Address); ok {
 		return nil, api.Errorf(api.AddressTaken, "The cluster already has a member with address: %s", b.Address).
-			WithHint("that is %s; choose another address or port", other.Name)
+			WithHint("member %s uses it; choose another address or port", other.Name)
 	}
 	m = m.Clone()
 	m.Address = b.Address

@@ -52,7 +52,7 @@ func applyMemberAdmit(tx *transaction, b *MemberAdmit) (any, error) {
 	}
 	old, again := memberTable.get(tx.Txn, "fingerprint", b.Fingerprint)
 	if tx.idUsed(b.ID) && !(again && old.State == MemberJoining && old.ID == b.ID) {
-		return nil, api.Errorf(api.Conflict, "Member ID %s was used before", b.ID).WithHint("join again; every join takes a new ID")
+		return nil, api.Errorf(api.Conflict, "Member ID %s was used before", b.ID).WithHint("join again; every join generates a new ID")
 	}
 	if err := tx.checkAdmission(b, t); err != nil {
 		return nil, &refusal{api.AsError(err), func(tx *transaction) { tx.abandon(t) }}
@@ -85,7 +85,7 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 		return err
 	}
 	if m, ok := memberTable.get(tx.Txn, "fingerprint", b.Fingerprint); ok && m.State == MemberActive {
-		return api.Errorf(api.CertTaken, "The certificate belongs to member %q already", m.Name)
+		return api.Errorf(api.CertTaken, "The certificate already belongs to member %q", m.Name)
 	}
 	if err := tx.checkName(b.Name, b.Fingerprint, t.Replaces); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (tx *readTx) checkAdmission(b *MemberAdmit, t *Token) error {
 		return err
 	}
 	if needed := commandVersion(tx.Txn); b.CommandVersion < needed {
-		return api.Errorf(api.VersionTooOld, "The joining server knows commands up to version %d, the cluster needs version %d",
+		return api.Errorf(api.VersionTooOld, "The joining server supports command version %d, but the cluster requires version %d",
 			b.CommandVersion, needed)
 	}
 	switch {

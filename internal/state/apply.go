@@ -91,7 +91,7 @@ const maxYear = 9998
 // execute authorizes and applies a command. After an error, the transaction must be aborted.
 func (tx *transaction) execute(st step) (any, error) {
 	if y := tx.now.Year(); y < 1 || y > maxYear {
-		return nil, badRequest("the leader's clock says year %d; set it, for example with NTP", y)
+		return nil, badRequest("The leader's clock is set to the year %d; correct it, for example with NTP", y)
 	}
 	if err := tx.authorize(st); err != nil {
 		return nil, err

@@ -55,7 +55,7 @@ func (tx *transaction) trust(c Certificate) error {
 	}
 	if certificateTable.isFull(tx.counts) {
 		return api.Errorf(api.TooMany, "The trust store has %d certificates, which is the limit", MaxCertificates).
-			WithHint("remove certificates that are not used any more")
+			WithHint("remove unused certificates")
 	}
 	certificateTable.put(tx, &c)
 	if c.Restricted && tx.trustsAuthority() { // without the entry, the client may have been an administrator
@@ -81,8 +81,8 @@ func (tx *readTx) checkCertificate(c *Certificate) error {
 	}
 	if c.Fingerprint == clusterOf(tx.Txn).Fingerprint {
 		return api.Errorf(api.CertInvalid,
-			"The certificate is the cluster's own: every member has its key, and so has every server that was removed").
-			WithHint("give the client's own: incus remote get-client-certificate prints it there")
+			"The cluster certificate cannot be trusted as a client: all current and former members have its key").
+			WithHint("specify the client's certificate, as printed by incus remote get-client-certificate on the client")
 	}
 	projects, err := tx.knownProjects(c.Projects)
 	c.Projects = projects

@@ -70,7 +70,7 @@ func (tx *transaction) checkClaim(t *Token, b *TokenClaim) error {
 		return err
 	}
 	if m, ok := memberTable.get(tx.Txn, "fingerprint", b.Fingerprint); ok && m.State == MemberActive {
-		return api.Errorf(api.CertTaken, "The certificate belongs to member %q already", m.Name)
+		return api.Errorf(api.CertTaken, "The certificate already belongs to member %q", m.Name)
 	}
 	if err := tx.checkTokenName(t); err != nil {
 		return err

@@ -87,7 +87,7 @@ func applyConfigSet(tx *transaction, b *ConfigSet) (any, error) {
 	// does not grow.
 	if size := tx.counts.configSize; size > MaxConfigSize && size > before && tx.has(featureConfigSizeLimit) {
 		return nil, api.Errorf(api.TooLarge, "The configuration would have %d bytes, the limit is %d", size, MaxConfigSize).
-			WithHint("unset or shorten keys that take much: incus config show")
+			WithHint("unset or shorten large values; see incus config show")
 	}
 	if tx.view().HasMesh() != hadMesh {
 		if err := tx.checkMeshKept(); err != nil {

@@ -306,7 +306,7 @@ func (a *allocator) pickAddress(n *overlayNIC, f family) {
 		return
 	}
 	err := api.Errorf(api.BadRequest, "No free %s address on network %q for %s", f.title(), n.network.Name, a.describe(&n.next)).
-		WithHint("delete unused instances, since stopped ones keep their addresses, or enlarge %[1]s.address or %[1]s.dhcp.ranges", f)
+		WithHint("detach unused instances, since stopped ones keep their addresses, or enlarge %[1]s.address or %[1]s.dhcp.ranges", f)
 	if _, onlyReserved := pool.pick(n.next.Key(), unheld); onlyReserved {
 		err = err.WithHint("the unused ones are targets of network forwards; set one as the NIC's %[1]s.address, or enlarge the network's "+
 			"%[1]s.address or %[1]s.dhcp.ranges", f)

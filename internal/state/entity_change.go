@@ -45,7 +45,7 @@ type EntityUpdate struct {
 func applyEntityUpdate(tx *transaction, b *EntityUpdate) (any, error) {
 	e, ok := entityTable.get(tx.Txn, primary, b.ID)
 	if !ok || e.Deleting {
-		return nil, api.Errorf(api.NotFound, "The object is gone")
+		return nil, api.Errorf(api.NotFound, "The object no longer exists")
 	}
 	if err := tx.checkProjectAccess(e.Project); err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ type EntityRename struct {
 func applyEntityRename(tx *transaction, b *EntityRename) (any, error) {
 	e, ok := entityTable.get(tx.Txn, primary, b.ID)
 	if !ok || e.Deleting {
-		return nil, api.Errorf(api.NotFound, "The object is gone")
+		return nil, api.Errorf(api.NotFound, "The object no longer exists")
 	}
 	if err := tx.checkProjectAccess(e.Project); err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (b *EntityDelete) requires() Feature {
 func applyEntityDelete(tx *transaction, b *EntityDelete) (any, error) {
 	e, ok := entityTable.get(tx.Txn, primary, b.ID)
 	if !ok {
-		return nil, api.Errorf(api.NotFound, "The object is gone")
+		return nil, api.Errorf(api.NotFound, "The object no longer exists")
 	}
 	if err := tx.checkProjectAccess(e.Project); err != nil {
 		return nil, err

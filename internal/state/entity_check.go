@@ -34,10 +34,10 @@ func (tx *readTx) checkEntity(e *Entity) error {
 	switch {
 	case e.Kind == EntityVolume && tx.counts.volumes >= MaxVolumes:
 		return tx.addHint(api.Errorf(api.TooMany, "There are %d storage volumes, which is the limit", MaxVolumes),
-			"delete those that are not needed: incus storage volume delete POOL VOLUME")
+			"delete unused ones: incus storage volume delete POOL VOLUME")
 	case e.Kind != EntityVolume && tx.counts.entities >= MaxEntities:
 		return tx.addHint(api.Errorf(api.TooMany, "There are %d storage pools and networks, which is the limit", MaxEntities),
-			"delete those that are not needed: incus storage delete POOL, incus network delete NETWORK")
+			"delete unused ones: incus storage delete POOL, incus network delete NETWORK")
 	}
 	return nil
 }
@@ -65,7 +65,7 @@ func checkGlobal(description string, config map[string]string) error {
 }
 
 func tooLong(what string, n, limit int) error {
-	return api.Errorf(api.ConfigInvalid, "%s have %d bytes, the limit is %d", what, n, limit).WithHint("shorten what is longest")
+	return api.Errorf(api.ConfigInvalid, "%s have %d bytes, the limit is %d", what, n, limit).WithHint("shorten the longest values")
 }
 
 // textSize returns the length of all keys and values, in bytes.
@@ -97,7 +97,7 @@ func truncate(text string, limit int) string {
 func (tx *transaction) putEntity(e *Entity) error {
 	if n := e.size(); n > MaxEntityRow {
 		return api.Errorf(api.ConfigInvalid, "The %s %q would have %d bytes with the keys of all members, the limit is %d",
-			e.kindName(), e.Name, n, MaxEntityRow).WithHint("shorten what is longest")
+			e.kindName(), e.Name, n, MaxEntityRow).WithHint("shorten the longest values")
 	}
 	entityTable.put(tx, e)
 	return nil

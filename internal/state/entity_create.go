@@ -49,7 +49,7 @@ func applyEntityDefine(tx *transaction, b *EntityDefine) (any, error) {
 		return nil, err
 	}
 	if b.Kind == EntityVolume {
-		return nil, badRequest("a storage volume is made in one step")
+		return nil, badRequest("A storage volume cannot be defined per member")
 	}
 	e, ok := entityTable.get(tx.Txn, "name", sortKey(b.Kind, b.Project, "", b.Name))
 	if !ok {
@@ -189,7 +189,7 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 	if !defined {
 		return stepError(api.BadRequest, "%s not pending on any node (use --target <node> first)", e.shortKind()).
 			WithDetail(api.MembersUndefined).
-			WithHint("say first what is each member's own: the same command with --target MEMBER, once for each member of the cluster")
+			WithHint("first run the same command with --target MEMBER for each member")
 	}
 	var missing []string
 	for _, m := range members {
@@ -202,7 +202,7 @@ func (tx *readTx) placeEntity(e *Entity, b *EntityCreate, defined bool) error {
 		refusal := stepError(api.BadRequest, "%s not defined on nodes: %s", e.shortKind(), strings.Join(missing, ", ")).
 			WithDetail(api.MembersUndefined)
 		if tx.has(featureHints) {
-			refusal = refusal.WithHint("say first what is each one's own: the same command with --target %s, and then without", missing[0])
+			refusal = refusal.WithHint("first run the same command with --target for each of them, such as --target %s", missing[0])
 		}
 		return refusal
 	}

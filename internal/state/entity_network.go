@@ -57,7 +57,7 @@ func checkBridgeAddress(old, e, other *Entity) error {
 		}
 		if taken, err := netip.ParsePrefix(other.Config[key]); err == nil && taken.Addr() == own.Addr() {
 			return api.Errorf(api.Conflict, "The address %s in %q is in use by network %q", own.Addr(), key, other.Name).
-				WithHint("choose another, or let one be chosen: %s=auto", key)
+				WithHint("choose another address, or set %s=auto", key)
 		}
 	}
 	return nil
@@ -74,7 +74,7 @@ func checkParent(old, e, other *Entity) error {
 		}
 		if vlan == "" || other.Config["vlan"] == "" || vlan == other.Config["vlan"] {
 			return api.Errorf(api.Conflict, "Parent interface %q in use by another network: %s", parent, other.Name).
-				WithHint("choose another interface, or give each network a vlan of its own")
+				WithHint("choose another interface, or set a different vlan on each network")
 		}
 	}
 	return nil

@@ -201,14 +201,14 @@ func (tx *readTx) checkChange(e *Entity, all bool) error {
 		return err
 	}
 	if e.PendingChange != nil {
-		return api.Errorf(api.PreconditionFail, "Another change of the %s %q is being carried out", e.kindName(), e.Name).
+		return api.Errorf(api.PreconditionFail, "Another change to the %s %q is in progress", e.kindName(), e.Name).
 			WithHint("try again in a moment")
 	}
 	for _, id := range e.memberIDs() {
 		if m, ok := memberTable.get(tx.Txn, primary, id); ok && all && e.Members[id].NotCreated {
-			return api.Errorf(api.BadRequest, "Cannot update %s global config when not in created state: %s has yet to make it",
+			return api.Errorf(api.BadRequest, "Cannot update %s global config when not in created state: %s has not created it yet",
 				e.kindName(), m.Name).
-				WithHint("it could not so far: %s; mend that and create it once more", e.Members[id].Reason)
+				WithHint("its creation failed: %s; fix the cause and create it again", e.Members[id].Reason)
 		}
 	}
 	return nil

@@ -95,6 +95,7 @@ const (
 	FeatureDefaultMesh       Feature = 6 // overlays use the mesh by default, and a server can join it without an invitation
 	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
 	FeatureFollowedTargets   Feature = 6 // a forward follows the new address of its target on an overlay, and prevents one on a bridge
+	FeatureFreeTexts         Feature = 6 // no retained request has the text of a rejection
 	FeatureFreshAllocations  Feature = 6 // the usage of an instance that is being deleted follows the deletion of its profile
 	FeatureIntent            Feature = 6 // an instance whose start has failed stays wanted in a failover, and a move keeps a crash
 	FeatureInterimRounds     Feature = 6 // the holder gets rounds while the next holder receives its first one

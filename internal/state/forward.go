@@ -145,7 +145,7 @@ func applyForwardCreate(tx *transaction, b *ForwardCreate) (any, error) {
 // CheckNewForward returns the error with which "forward.create" would reject f.
 func (v *View) CheckNewForward(f Forward) error {
 	_, _, err := v.read().checkNewForward(f)
-	return rewordError(err)
+	return err
 }
 
 // ForwardUpdate is the body of "forward.update".
@@ -212,7 +212,7 @@ func (v *View) AuthorizeForward(key ForwardKey, by *api.EventRequestor) error {
 		network, _ := v.Entity(key.NetworkID) // exists, since it has a project
 		err = tenant.rules(network.Project).permitListen(network, key.Listen)
 	}
-	return rewordError(err)
+	return err
 }
 
 // authorizeForward returns the policy for changing a forward. A forward captures traffic on the hosts, so in a restricted

@@ -20,7 +20,7 @@ func ListenAddress(text string) (netip.Addr, error) {
 			WithHint("use an IPv4 or IPv6 address without a prefix length")
 	case a.IsUnspecified():
 		return a, invalidForward("Cannot use unspecified address: %q", a).
-			WithHint("to listen on all addresses of a host, use a proxy device")
+			WithHint("use an address of a member or, on an overlay, an unused address of the members' LAN; only a proxy device listens on all addresses")
 	case !a.IsGlobalUnicast():
 		return a, invalidForward("Cannot use loopback, link-local or multicast address: %q", a).
 			WithHint("to listen on a loopback address, use a proxy device")
@@ -112,7 +112,7 @@ func forwardConfig(config map[string]string, listen netip.Addr, network *Entity)
 		case key != api.ForwardTargetKey:
 		case !ok:
 			return nil, invalidForward("Invalid default target address %.80q", value).
-				WithHint("use an IP address; incus list shows those of the instances")
+				WithHint("use the name of an instance, or an IP address")
 		case target.Is4() != listen.Is4():
 			return nil, invalidForward("Cannot mix IP versions in listen address and default target address")
 		case !inSubnet(network, target):
@@ -161,7 +161,7 @@ func forwardPorts(f *Forward, listen netip.Addr, network *Entity, mayShare bool)
 			return nil, invalidForward("Invalid port protocol in port specification %d, protocol must be one of: tcp, udp", n)
 		case !ok:
 			return nil, invalidForward("Invalid target address in port specification %d", n).
-				WithHint("use an IP address; incus list shows those of the instances")
+				WithHint("use the name of an instance, or an IP address")
 		case target.String() == f.Config[api.ForwardTargetKey] && !mayShare:
 			return nil, invalidForward("Target address is same as default target address in port specification %d", n).
 				WithHint("the default target already receives all ports; unset %s to forward only some", api.ForwardTargetKey)

@@ -146,7 +146,7 @@ func applyGroupCreate(tx *transaction, b *GroupCreate) (any, error) {
 	}
 	if groupTable.isFull(tx.counts) {
 		return nil, api.Errorf(api.TooMany, "There are %d cluster groups, which is the limit", MaxGroups).
-			WithHint("delete those that are not needed: incus cluster group delete GROUP")
+			WithHint("delete unused ones: incus cluster group delete GROUP")
 	}
 	if err := checkGroup(&g); err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (tx *transaction) leaveGroup(g *Group, b *GroupUpdate) error {
 			tx.setGroups(m, slices.DeleteFunc(slices.Clone(m.Groups), func(name string) bool { return name == g.Name }))
 		case b.Strict:
 			return api.Errorf(api.BadRequest, "Cannot remove %s from group as member needs to belong to at least one group", m.Name).
-				WithHint("put it into another group first: incus cluster group add %s GROUP", m.Name)
+				WithHint("add it to another group first: incus cluster group add %s GROUP", m.Name)
 		}
 	}
 	return nil
@@ -264,7 +264,7 @@ func applyGroupDelete(tx *transaction, b *GroupDelete) (any, error) {
 	}
 	if slices.ContainsFunc(memberTable.list(tx.Txn, "number"), func(m *Member) bool { return slices.Contains(m.Groups, b.Name) }) {
 		return nil, api.Errorf(api.InUse, "Only empty cluster groups can be removed").
-			WithHint("take its members out first: incus cluster group remove MEMBER %s", b.Name)
+			WithHint("remove its members first: incus cluster group remove MEMBER %s", b.Name)
 	}
 	if err := tx.checkUnused(b.Name); err != nil {
 		return nil, err
@@ -277,7 +277,7 @@ func applyGroupDelete(tx *transaction, b *GroupDelete) (any, error) {
 // customGroup returns a user-created group. builtIn is the error message for the default group.
 func (tx *readTx) customGroup(name, builtIn string) (*Group, error) {
 	if name == DefaultGroup {
-		return nil, api.Errorf(api.BadRequest, "%s", builtIn).WithCode(403).WithHint("every cluster has it: new members are put in it")
+		return nil, api.Errorf(api.BadRequest, "%s", builtIn).WithCode(403).WithHint("new members are added to this group")
 	}
 	g, ok := groupTable.get(tx.Txn, primary, name)
 	if !ok {
@@ -297,7 +297,7 @@ func (tx *readTx) checkUnused(name string) error {
 		return nil
 	}
 	return api.Errorf(api.InUse, "Cluster group is currently in use").
-		WithHint("%s names it in %s; take it out there first", strings.Join(users, ", "), restrictedGroups)
+		WithHint("%s references it in %s; remove that reference first", strings.Join(users, ", "), restrictedGroups)
 }
 
 func (tx *transaction) emitGroup(g *Group, what string, context map[string]any) {
@@ -322,7 +322,7 @@ func checkGroup(g *Group) error {
 		}
 		if what == "flags" && g.Config[key] == "auto" && (arch != "x86_64" || g.Config["instances.vm.cpu.x86_64.baseline"] != "kvm64") {
 			return api.Errorf(api.ConfigInvalid, "Invalid cluster group configuration key %q value", key).
-				WithHint("auto goes with instances.vm.cpu.x86_64.baseline=kvm64 alone; give a list of flags, or set that")
+				WithHint("auto requires instances.vm.cpu.x86_64.baseline=kvm64; set that, or list the flags")
 		}
 	}
 	return nil

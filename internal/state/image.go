@@ -234,15 +234,15 @@ func applyImageCreate(tx *transaction, b *ImageCreate) (any, error) {
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Project not found")
 	case !p.Enabled(ProjectFeatureImages):
-		return nil, api.Errorf(api.Conflict, "The project %q has no images of its own", p.Name).
-			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", ProjectFeatureImages, api.DefaultProject)
+		return nil, api.Errorf(api.Conflict, "Project %q has features.images disabled", p.Name).
+			WithHint("%s was disabled concurrently; repeat the command to create it in project %q", ProjectFeatureImages, api.DefaultProject)
 	case !IsFingerprint(i.Fingerprint):
 		return nil, badRequest("Invalid image fingerprint %.80q", i.Fingerprint)
 	case i.Size < 0:
 		return nil, badRequest("The size of an image cannot be negative")
 	case imageTable.isFull(tx.counts):
 		return nil, api.Errorf(api.TooMany, "There are %d images, which is the limit", MaxImages).
-			WithHint("delete those that are not needed: incus image delete IMAGE")
+			WithHint("delete unused ones: incus image delete IMAGE")
 	}
 	if _, exists := imageTable.get(tx.Txn, primary, imageKey(i.Project, i.Fingerprint)); exists {
 		return nil, api.Errorf(api.Conflict, "Image with same fingerprint already exists").

@@ -108,7 +108,7 @@ func (tx *transaction) addAlias(a *ImageAlias) error {
 	}
 	if imageAliasTable.isFull(tx.counts) {
 		return api.Errorf(api.TooMany, "There are %d aliases of images, which is the limit", MaxImageAliases).
-			WithHint("delete those that are not needed: incus image alias delete ALIAS")
+			WithHint("delete unused ones: incus image alias delete ALIAS")
 	}
 	if err := tx.freeAlias(a.Project, a.Name); err != nil {
 		return err

@@ -64,7 +64,7 @@ func applyInstanceCreate(tx *transaction, b *InstanceCreate) (any, error) {
 	}
 	if instanceTable.isFull(tx.counts) {
 		return nil, api.Errorf(api.TooMany, "There are %d instances, which is the limit", MaxInstances).
-			WithHint("delete those that are not needed: incus delete NAME")
+			WithHint("delete unused ones: incus delete NAME")
 	}
 	if _, ok := projectOf(tx.Txn, i.Project); !ok {
 		return nil, api.Errorf(api.NotFound, "Project not found")
@@ -105,7 +105,7 @@ func (tx *readTx) checkInstanceName(project, name string) error {
 	}
 	if _, taken := instanceTable.get(tx.Txn, "name", project+separator+name); taken {
 		return api.Errorf(api.Conflict, "Instance %q already exists", name).
-			WithHint("choose another name, or delete that one first: incus delete %s", name)
+			WithHint("choose another name, or rename that instance: incus rename %s NEW-NAME", name)
 	}
 	return nil
 }
@@ -188,7 +188,7 @@ func (tx *readTx) createdInstance(id string) (*Instance, error) {
 	case !ok || i.Phase == InstanceDeleting:
 		return nil, api.Errorf(api.NotFound, "Instance not found")
 	case i.Phase == InstanceCreating:
-		return nil, errInstanceBusy("create").WithHint("try again when it is made")
+		return nil, errInstanceBusy("create").WithHint("try again when it has been created")
 	case i.Phase != InstanceCreated:
 		return nil, ErrInstanceBusy(string(i.Phase))
 	}

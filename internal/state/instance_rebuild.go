@@ -60,7 +60,7 @@ func applyInstanceRebuild(tx *transaction, b *InstanceRebuild) (any, error) {
 	case i.Running:
 		return nil, badRequest("Instance must be stopped to be rebuilt")
 	case !b.Switch && pending.Kind != "":
-		return nil, api.Errorf(api.Conflict, "The files that the instance had before are not removed yet").WithHint("try again in a moment")
+		return nil, api.Errorf(api.Conflict, "The instance's previous root volume has not been deleted yet").WithHint("try again in a moment")
 	case !b.Switch:
 		if err := checkKey("root file system ID", b.Spare); err != nil {
 			return nil, err

@@ -27,7 +27,7 @@ func SplitVolume(source string) (volume, dir string) {
 func (v *View) VolumeFor(i *Instance, device map[string]string) (*Entity, error) {
 	e, err := volumeFor(v.txn, i, device)
 	if err != nil {
-		return nil, reword(err)
+		return nil, err
 	}
 	return e, nil
 }
@@ -42,7 +42,8 @@ func volumeFor(txn *memdb.Txn, i *Instance, device map[string]string) (*Entity, 
 		err := api.Errorf(api.NotFound, "Failed loading custom volume: Storage volume not found").
 			WithHint("see incus storage volume list %s", pool)
 		if m, ok := memberTable.get(txn, primary, i.MemberID); ok && clusterOf(txn).Enabled {
-			err = err.WithHint("the instance is on member %s, and the volume must be there, too: see incus storage volume list %s",
+			err = err.WithHint("the volume must be on the instance's member, %s. If incus storage volume list %s shows it on another, move it: "+
+				"incus storage volume move POOL/VOLUME POOL/VOLUME --target FROM --destination-target TO",
 				m.Name, pool)
 		}
 		return nil, err

@@ -310,10 +310,10 @@ func (r *JoinRehearsal) run(apply func(*transaction) error) error {
 	tx := r.tables.begin(&Command{Kind: KindJoinImport})
 	defer tx.Txn.Abort()
 	if err := apply(tx); err != nil {
-		return rewordError(err)
+		return err
 	}
 	if err := tx.follow(tx.configuresReplication()); err != nil {
-		return rewordError(err)
+		return err
 	}
 	r.tables.commit(tx)
 	return nil

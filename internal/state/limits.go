@@ -126,8 +126,8 @@ func (tx *readTx) checkOwner(e *Entity) error {
 		feature = ProjectFeatureNetworks
 	}
 	if tx.has(featureProjectRules) && p.Name != api.DefaultProject && !p.Enabled(feature) {
-		return api.Errorf(api.Conflict, "The project %q has no %ss of its own", p.Name, e.kindName()).
-			WithHint("%s was switched off meanwhile; the same command again makes it in project %q", feature, api.DefaultProject)
+		return api.Errorf(api.Conflict, "Project %q does not have its own %ss", p.Name, e.kindName()).
+			WithHint("%s was disabled concurrently; repeat the command to create it in project %q", feature, api.DefaultProject)
 	}
 	if e.Kind == EntityNetwork {
 		return tx.permitNetwork(p.Name)
@@ -257,7 +257,7 @@ func (p *Project) violations(h inventory) []violation {
 	}
 	if !p.Enabled(ProjectFeatureProfiles) {
 		err := api.Errorf(api.BadRequest, "Projects without their own profiles cannot be restricted").
-			WithHint("the profiles of project %q would not keep to the restrictions: set features.profiles=true", api.DefaultProject)
+			WithHint("the restrictions would not apply to the profiles of project %q; set features.profiles=true", api.DefaultProject)
 		out = append(out, violation{what: ProjectFeatureProfiles, err: err, ruleErr: err})
 	}
 	return out
@@ -286,7 +286,7 @@ func (p *Project) diskViolations(key string, limit int64, h inventory, pool stri
 			what: key, over: total - limit,
 			err: api.Errorf(api.ProjectLimit, "Reached maximum aggregate value %q for %q in project %q", p.Config[key], key, p.Name).
 				WithHint("%s", freeHint(p.Name, used)),
-			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q have %s together",
+			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: the %s in project %q use %s in total",
 				key, used.subject(), p.Name, textfmt.TruncatedSize(total)).
 				WithHint("%s", freeHint(p.Name, used)),
 		})
@@ -304,10 +304,10 @@ func (p *Project) diskViolations(key string, limit int64, h inventory, pool stri
 // freeHint says how to get below a limit. A volume that is being deleted counts until its member has removed it.
 func freeHint(project string, used usage) string {
 	if deletingSize := used.deletingSize.bytes(); deletingSize > 0 {
-		return fmt.Sprintf("%s of %s are being deleted, which ends when the members that have them are back",
+		return fmt.Sprintf("%s of %s are being deleted, which completes when their members are online",
 			textfmt.TruncatedSize(deletingSize), textfmt.TruncatedSize(used.size.bytes()))
 	}
-	return fmt.Sprintf("incus project info %s shows what is used; remove or shrink something, or let an administrator raise the limit",
+	return fmt.Sprintf("incus project info %s shows the usage; reduce it, or ask an administrator to raise the limit",
 		project)
 }
 

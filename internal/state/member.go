@@ -230,12 +230,12 @@ func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 	for _, r := range b.Roles {
 		if !slices.Contains(memberRoles, r) {
 			return api.Errorf(api.BadRequest, "Update roles: Invalid cluster role %q", r).
-				WithHint("roles that can be given are %s", strings.Join(memberRoles, ", "))
+				WithHint("the assignable roles are %s", strings.Join(memberRoles, ", "))
 		}
 	}
 	if slices.Contains(b.Roles, api.RoleDatabaseClient) && tx.othersAreClients(b.ID) {
 		return api.Errorf(api.BadRequest, "Assigning the 'database-client' role to all nodes is not allowed").
-			WithHint("one member at least has to vote: take the role from another first")
+			WithHint("at least one member must be a voter; remove the role from another member first")
 	}
 	if b.FailureDomain == "" {
 		return api.Errorf(api.BadRequest, "Update failure domain: Failure domain name can't be empty").
@@ -243,14 +243,14 @@ func checkMemberUpdate(tx *transaction, b *MemberUpdate) error {
 	}
 	if len(b.Groups) == 0 {
 		return api.Errorf(api.BadRequest, "Cluster members need to belong to at least one group").
-			WithHint("put the member into another group first: incus cluster group add MEMBER GROUP")
+			WithHint("add the member to another group first: incus cluster group add MEMBER GROUP")
 	}
 	for _, g := range b.Groups {
 		if _, ok := groupOf(tx.Txn, g); !ok {
 			return api.Errorf(api.NotFound,
 				"Update cluster groups: Failed to add member to cluster group: Failed to get cluster group ID: %s not found",
 				tx.reworded("Cluster group", "Cluster_group")).
-				WithHint("there is no group %q; see incus cluster group list, or make it: incus cluster group create %s", g, g)
+				WithHint("group %q does not exist; see incus cluster group list, or create it: incus cluster group create %s", g, g)
 		}
 	}
 	if n := len(b.Description) + len(b.FailureDomain); n > MaxConfigValue {

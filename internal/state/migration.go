@@ -11,6 +11,7 @@ type migration struct {
 // removal of the last older member, or a restore.
 var migrations = []migration{
 	{featureSnapshots, (*transaction).enableStoredSchedules},
+	{FeatureFreeTexts, (*transaction).evictWordedRejections},
 	{FeatureClosedProjects, (*transaction).keepProjectsOpen},
 	{FeatureTenantHostNames, (*transaction).keepHostNames},
 	{FeatureTestedKeys, (*transaction).keepKeysTested},

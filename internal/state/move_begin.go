@@ -101,7 +101,7 @@ func (tx *readTx) checkDestinationFree(member string, v MovedVolume) error {
 
 func errVolumeExists(place VolumePlace) error {
 	return api.Errorf(api.Conflict, "Volume by that name already exists: %s/%s", place.Pool, place.Name).
-		WithHint("rename or delete one of the two volumes first")
+		WithHint("rename one of the volumes first: incus storage volume rename POOL VOLUME NEW-NAME --target MEMBER")
 }
 
 // TryMove returns the Move that b would begin, and a private view of the latest tables after its switch. It fails if

@@ -150,10 +150,10 @@ func (k *ObjectKind[T]) applyCreate(tx *transaction, b *ObjectCreate[T]) (any, e
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Project not found")
 	case !p.Enabled(k.ProjectFeature):
-		return nil, badRequest("The project %q has no %ss of its own", o.Project, k.texts.noun)
+		return nil, badRequest("Project %q does not have its own %ss", o.Project, k.texts.noun)
 	case k.table.isFull(tx.counts):
 		return nil, api.Errorf(api.TooMany, "There are %d %ss, which is the limit", k.table.limit, k.texts.noun).
-			WithHint("delete those that are not needed: %s delete NAME", k.texts.command)
+			WithHint("delete unused ones: %s delete NAME", k.texts.command)
 	}
 	if err := k.checkFreeName(tx, o); err != nil {
 		return nil, err

@@ -125,7 +125,7 @@ func attemptsLeft(txn *memdb.Txn, source string, now time.Time) error {
 }
 
 func tooManyAttempts(wait time.Duration, where string) error {
-	return api.Errorf(api.TooMany, "Too many attempts at the cluster's password %s; try again in %s", where, wait.Round(time.Second)).
+	return api.Errorf(api.TooMany, "Too many cluster password attempts %s; try again in %s", where, wait.Round(time.Second)).
 		WithHint("wait, or join with a token: incus cluster add NAME")
 }
 

@@ -25,7 +25,7 @@ var example = map[string]string{limitCPU: "2", limitMemory: "1GiB", limitProcess
 func (v *View) PermitInstance(old, next *Instance) error {
 	tx := v.read()
 	if err := tx.permitInstance(old, next); err != nil || old == nil {
-		return rewordError(err)
+		return err
 	}
 	if err := tx.permitAttachments(next.Project, tx.foreignNetworksOf(old), tx.foreignNetworksOf(next)); err != nil {
 		return err
@@ -45,7 +45,7 @@ func (v *View) PermitOneMore(project string) error {
 	all.instances++
 	for _, key := range []string{"limits.containers", "limits.instances"} {
 		for _, b := range p.countViolations(key, inventory{others: func(string) usage { return all }}) {
-			return reword(b.err)
+			return b.err
 		}
 	}
 	return nil
@@ -86,7 +86,7 @@ func (tx *readTx) permitMember(p *Project, id string) error {
 		return nil
 	}
 	return api.Errorf(api.NotAuthorized, "Project isn't allowed to use this cluster member: %q", m.Name).
-		WithHint("%s of project %q names the groups of members that it may use", restrictedGroups, p.Name)
+		WithHint("%s of project %q lists the allowed cluster groups", restrictedGroups, p.Name)
 }
 
 // AllowedGroups returns the groups of members that may have instances of the project; nil if all may.
@@ -120,7 +120,7 @@ func (tx *transaction) putProfile(next *Profile) error {
 		}
 		project := users[0].Project
 		if err := tx.permitInstances(project, before[:n], users[:n]); err != nil && !tx.mayDisclose(project) {
-			return api.Errorf(api.ProjectLimit, "Another project has the profile, and would break its rules").
+			return api.Errorf(api.ProjectLimit, "The change would violate the limits or restrictions of another project that uses the profile").
 				WithHint("an administrator can change that project")
 		} else if err != nil {
 			return err
@@ -240,7 +240,7 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 		out = append(out, violation{
 			what: key, over: total - limit,
 			err: api.Errorf(api.ProjectLimit, "Reached maximum aggregate value %q for %q in project %q", p.Config[key], key, p.Name).
-				WithHint("the instances would have %s together; incus project info %s shows what they have", show(total), p.Name),
+				WithHint("the instances would use %s in total; incus project info %s shows the current usage", show(total), p.Name),
 			ruleErr: api.Errorf(api.ProjectLimit, "%q is too low: current total is %q", key, show(total)),
 		})
 	}
@@ -253,10 +253,10 @@ func (p *Project) instanceViolations(key string, h inventory) []violation {
 		}
 		err := api.Errorf(api.ProjectLimit, "Instance %q in project %q has no %q config, either directly or via a profile",
 			i.Name, p.Name, key).
-			WithHint("the project limits the sum, so each instance needs a limit of its own, such as %s=%s", key, example[key])
+			WithHint("the project limits the total, so each instance needs its own limit, such as %s=%s", key, example[key])
 		if value := i.Config[key]; value != "" {
 			err = api.Errorf(api.ProjectLimit, "Failed parsing %q for instance %q in project %q", key, i.Name, p.Name).
-				WithHint("the project limits the sum, and %s cannot be added up: use a number, such as %s", value, example[key])
+				WithHint("the project limits the total, and %s cannot be summed; use an absolute value, such as %s", value, example[key])
 		}
 		out = append(out, violation{what: key + " " + i.id, err: err, ruleErr: err})
 	}
@@ -314,7 +314,7 @@ func (p *Project) countViolations(key string, h inventory) []violation {
 		b.ruleErr = api.Errorf(api.ProjectLimit, "%q is too low: there currently are %d instances of type %s in project %q",
 			key, n, api.InstanceContainer, p.Name)
 	}
-	b.err = b.err.WithHint("%s is %d; delete one, or let an administrator raise the limit", key, limit)
+	b.err = b.err.WithHint("%s is %d; ask an administrator to raise the limit, or delete an instance that is not needed", key, limit)
 	return []violation{b}
 }
 

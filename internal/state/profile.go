@@ -194,10 +194,10 @@ func applyProfileCreate(tx *transaction, b *ProfileCreate) (any, error) {
 	case !ok:
 		return nil, api.Errorf(api.NotFound, "Project not found")
 	case !owner.Enabled(ProjectFeatureProfiles):
-		return nil, badRequest("The project %q has no profiles of its own", p.Project)
+		return nil, badRequest("Project %q has features.profiles disabled", p.Project)
 	case profileTable.isFull(tx.counts):
 		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d profiles, which is the limit", MaxProfiles),
-			"delete those that are not needed: incus profile delete PROFILE")
+			"delete unused ones: incus profile delete PROFILE")
 	}
 	if _, exists := findProfile(tx.Txn, p.Project, p.Name); exists {
 		return nil, stepError(api.Conflict, "Error inserting %q into database: The profile already exists", p.Name)
@@ -300,9 +300,9 @@ func applyProfileDelete(tx *transaction, b *ProfileDelete) (any, error) {
 	if users := instancesWith(tx.Txn, p); len(users) > 0 {
 		err := api.Errorf(api.InUse, "Profile is currently in use")
 		if !tx.mayDisclose("") { // the instances may be in other projects
-			return nil, err.WithHint("incus profile show %s lists the instances that have it, as far as you may see them", b.Name)
+			return nil, err.WithHint("incus profile show %s lists the instances that use it, in the projects that you can access", b.Name)
 		}
-		return nil, err.WithHint("instances have it: %s", strings.Join(users, ", "))
+		return nil, err.WithHint("it is used by %s; take it from each: incus profile remove INSTANCE PROFILE", strings.Join(users, ", "))
 	}
 	profileTable.drop(tx, p)
 	tx.refreshAllocations(p)

@@ -200,7 +200,7 @@ func (tx *readTx) deletingHint(e *Entity) string {
 			where = append(where, m.Name)
 		}
 	}
-	return fmt.Sprintf("the %s %q is still being deleted on %s; try again when that has ended: a member that is away does it when it is back, or is removed",
+	return fmt.Sprintf("the %s %q is still being deleted on %s; an offline member must come back online or be removed first",
 		e.kindName(), e.Name, strings.Join(where, ", "))
 }
 
@@ -214,7 +214,7 @@ func applyProjectCreate(tx *transaction, b *ProjectCreate) (any, error) {
 	}
 	if projectTable.isFull(tx.counts) {
 		return nil, tx.addHint(api.Errorf(api.TooMany, "There are %d projects, which is the limit", MaxProjects),
-			"delete those that are not needed: incus project delete PROJECT")
+			"delete unused ones: incus project delete PROJECT")
 	}
 	if err := checkEntityConfig(p.Description, p.Config); err != nil {
 		return nil, err
@@ -273,7 +273,7 @@ func (tx *readTx) checkFeatures(old, next *Project) error {
 			}
 			err := tx.addHint(api.Errorf(api.BadRequest, "Project feature %q %s",
 				key, tx.reworded("can only be changed on empty projects", rule)),
-				"incus project show "+next.Name+" lists what is in it")
+				"incus project show "+next.Name+" lists its contents")
 			if err := tx.checkEmpty(next.Name, err); err != nil {
 				return err
 			}
@@ -301,7 +301,7 @@ func (tx *readTx) checkRules(old, next *Project) error {
 		if pool, ok := strings.CutPrefix(key, limitPool); ok {
 			if _, ok := entityTable.get(tx.Txn, "name", sortKey(EntityPool, "", "", pool)); !ok {
 				return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q", key).
-					WithHint("there is no storage pool %q: incus storage list shows those that are there", pool)
+					WithHint("storage pool %q does not exist; see incus storage list", pool)
 			}
 		}
 		if key != restrictedGroups {
@@ -311,7 +311,7 @@ func (tx *readTx) checkRules(old, next *Project) error {
 			if _, ok := groupOf(tx.Txn, group); !ok && !slices.Contains(api.ParseList(old.Config[key]), group) {
 				return api.Errorf(api.ConfigInvalid, "Invalid project configuration key %q value: Cluster group %q doesn't exist",
 					key, group).
-					WithHint("incus cluster group list shows those that are there")
+					WithHint("see incus cluster group list")
 			}
 		}
 	}

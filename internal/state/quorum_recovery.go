@@ -216,24 +216,24 @@ func (v *View) Readmissible(b MemberReadmit) error {
 	if !ok {
 		return refuse(api.MemberRemoved)
 	}
-	return rewordError(readmissible(v.Recoveries(), m, &b))
+	return readmissible(v.Recoveries(), m, &b)
 }
 
 func readmissible(recoveries []*Recovery, m *Member, b *MemberReadmit) error {
 	i := slices.IndexFunc(recoveries, func(r *Recovery) bool { return r.Incarnation == b.Incarnation+1 })
 	if i < 0 {
-		return api.Errorf(api.MemberFenced, "Member %q is of incarnation %d, of which this cluster does not know how it ended",
+		return api.Errorf(api.MemberFenced, "Member %q belongs to incarnation %d, whose recovery this cluster has no record of",
 			m.Name, b.Incarnation)
 	}
 	if !b.comesFrom(recoveries) {
 		return api.Errorf(api.MemberFenced,
-			"Member %q is of an incarnation %d that began with another recovery (%.8s) than this cluster's: it may hold changes that this one never had, and cannot follow it",
+			"Member %q belongs to incarnation %d of a different recovery (%.8s): its log may have diverged, so it cannot rejoin automatically",
 			m.Name, b.Incarnation, b.Recovery)
 	}
 	for _, r := range recoveries[i:] {
 		if slices.Contains(r.Voters, m.ID) {
 			return api.Errorf(api.MemberFenced,
-				"Member %q had a vote when the cluster was recovered on %s at %s: it may hold changes that the cluster lost, and cannot follow it",
+				"Member %q was a voter when the cluster was recovered on %s at %s: it may hold changes that the cluster lost, so it cannot rejoin automatically",
 				m.Name, r.Name, r.At.Format(time.RFC3339))
 		}
 	}

@@ -158,7 +158,7 @@ func (tx *readTx) checkRemainingMembers(m *Member) error {
 // had no instances and volumes.
 func (v *View) CheckRemovalWhenEmpty(m *Member) error {
 	tx := v.read()
-	return rewordError(cmp.Or(tx.checkRemainingMembers(m), tx.checkReplicasExpendable(m)))
+	return cmp.Or(tx.checkRemainingMembers(m), tx.checkReplicasExpendable(m))
 }
 
 // checkRemoval returns why the removal of m may not begin; nil if it may.
@@ -170,8 +170,8 @@ func (tx *readTx) checkRemoval(m *Member, force bool) error {
 		return tx.checkReplicasPromotable(m)
 	}
 	if m.unavailable() {
-		return api.Errorf(api.MemberOffline, "Member %q is offline: it cannot hand over what it has", m.Name).
-			WithHint("start it, or remove it as it is: incus cluster remove %s --force", m.Name)
+		return api.Errorf(api.MemberOffline, "Member %q is offline, and cannot hand over its roles and data", m.Name).
+			WithHint("start it, or force its removal: incus cluster remove %s --force", m.Name)
 	}
 	if all := instanceTable.list(tx.Txn, "member", m.ID); len(all) > 0 {
 		return api.Errorf(api.InUse, "Node still has the following instances: %s", InstanceNames(all)).
@@ -207,7 +207,7 @@ func (tx *readTx) checkRemainingVoters(m *Member, others []*Member) error {
 	}
 	refusal := api.Errorf(api.QuorumNeeded, "Without member %q the cluster would have no quorum: %s", m.Name, strings.Join(why, ", "))
 	if len(out) == len(others) {
-		return refusal.WithHint("remove those that are shut out first: incus cluster remove --force %s", strings.Join(out, " "))
+		return refusal.WithHint("remove the fenced members first: incus cluster remove --force %s", strings.Join(out, " "))
 	}
 	return refusal
 }
@@ -396,6 +396,6 @@ func checkReplaced(old *Member) error {
 		return nil
 	}
 	return api.Errorf(api.MemberOnline, "Member %q is online: only a member that is offline can be replaced", old.Name).
-		WithHint("stop that server for good and wait until incus cluster list shows it as offline, or remove it: incus cluster remove %s",
+		WithHint("stop that server and wait until incus cluster list shows it as offline, or remove it: incus cluster remove %s",
 			old.Name)
 }

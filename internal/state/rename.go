@@ -55,7 +55,7 @@ func (tx *transaction) checkNameFree(name string) error {
 			return nameTaken(name)
 		}
 		return api.Errorf(api.NameTaken, "A server is joining the cluster under the name %q", name).
-			WithHint("choose another name, or end that join: incus cluster revoke-token %s", name)
+			WithHint("choose another name, or abort that join: incus cluster revoke-token %s", name)
 	}
 	if t, ok := tokenTable.get(tx.Txn, "name", name); ok && !t.Expired(tx.now) {
 		return api.Errorf(api.NameTaken, "There is a join token for the name %q", name).

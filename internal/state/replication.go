@@ -177,7 +177,7 @@ func (tx *transaction) assign(r *Replication, owner, holder string) {
 // CheckHolder reports why a member cannot have the replica of an instance. It does not consider whether the member is
 // available, nor replication.target.
 func (v *View) CheckHolder(r *Replication, member string) error {
-	return rewordError(v.read().checkHolder(r, member))
+	return v.read().checkHolder(r, member)
 }
 
 func (tx *readTx) checkHolder(r *Replication, member string) error {

@@ -76,12 +76,12 @@ func applyReplicaPromote(tx *transaction, b *ReplicaPromote) (any, error) {
 
 // CheckPromotable reports why the holder of a replica cannot take over.
 func (v *View) CheckPromotable(r *Replication) error {
-	return rewordError(v.read().checkPromotable(r, PromotedManually))
+	return v.read().checkPromotable(r, PromotedManually)
 }
 
 // CheckReplicaUsable is CheckPromotable for a holder that would accept instances.
 func (v *View) CheckReplicaUsable(r *Replication) error {
-	return rewordError(v.read().checkReplicaUsable(r, PromotedManually))
+	return v.read().checkReplicaUsable(r, PromotedManually)
 }
 
 func (tx *readTx) checkPromotable(r *Replication, cause string) (err error) {

@@ -81,7 +81,7 @@ func (tx *readTx) isShared(e *Entity, i *Instance) bool {
 
 func errSharedReplica(e *Entity) error {
 	return api.Errorf(api.InUse, "A replicated instance cannot share the storage volume %q with another instance", e.Name).
-		WithHint("detach the volume from one of them, or unset %s", ReplicationInterval)
+		WithHint("detach the volume from one of them, or unset %s; a copy can omit it with -d DEVICE,type=none, or use another with -d DEVICE,source=VOLUME", ReplicationInterval)
 }
 
 // accountReplication updates the usage when a row is added (n is 1) or removed (n is -1).

@@ -154,7 +154,7 @@ func (tx *transaction) cacheResult(res Result) {
 	if res.Err != nil && tx.has(featureReasonOnly) {
 		r.Rejection = new(rejectionOf(res.Err))
 	} else {
-		r.Result = res
+		r.Result = asReleased(res)
 	}
 	tx.appendRequest(r)
 	for tx.counts.requests > MaxRequests {

@@ -114,7 +114,7 @@ func (p *Project) forbids(rule, what string, err *api.Error) violation {
 	return violation{
 		what: what, err: err,
 		ruleErr: api.Errorf(err.Reason, "Conflict detected when changing the restrictions of project %q: %s",
-			p.Name, err.Message).WithHint("change that first, or allow it with %s", rule),
+			p.Name, err.Message).WithHint("fix the conflict first, or allow it with %s", rule),
 	}
 }
 

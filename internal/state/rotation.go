@@ -79,7 +79,7 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 	case !c.Enabled:
 		return nil, refuse(api.NotClustered)
 	case b.Expect != c.CertificateHash():
-		return nil, api.Errorf(api.Conflict, "The cluster's certificate was replaced meanwhile").WithHint("try again")
+		return nil, api.Errorf(api.Conflict, "The cluster certificate was replaced concurrently").WithHint("try again")
 	case b.Certificate == "" || b.Key == "":
 		return nil, badRequest("a cluster needs a certificate and its key")
 	}
@@ -88,8 +88,8 @@ func applyClusterCertificate(tx *transaction, b *ClusterCertificate) (any, error
 	}
 	if tx.isKnown(b.Fingerprint) {
 		return nil, api.Errorf(api.CertInvalid,
-			"The certificate is a member's or a client's own: with its key every member could pass for that one").
-			WithHint("make a key pair that nobody uses yet")
+			"The certificate belongs to a member or a client, which every member could impersonate with its key").
+			WithHint("generate a new key pair")
 	}
 	if b.Endorsement == "" {
 		if err := tx.reissueTokens(b); err != nil {
@@ -154,12 +154,12 @@ func (tx *transaction) updateTokenFingerprints(fingerprint string) {
 func (tx *transaction) reissueTokens(b *ClusterCertificate) error {
 	live := tokenTable.list(tx.Txn, "name")
 	if len(live) != len(b.Reissue) {
-		return api.Errorf(api.Conflict, "The join tokens have changed meanwhile").WithHint("try again")
+		return api.Errorf(api.Conflict, "The join tokens were changed concurrently").WithHint("try again")
 	}
 	for _, r := range b.Reissue {
 		t, ok := tokenTable.get(tx.Txn, primary, r.Hash)
 		if !ok || t.Ended != "" {
-			return api.Errorf(api.Conflict, "The join tokens have changed meanwhile").WithHint("try again")
+			return api.Errorf(api.Conflict, "The join tokens were changed concurrently").WithHint("try again")
 		}
 		next := &Token{
 			Hash: r.NewHash, Secret: r.NewSecret, Name: t.Name, Operation: r.NewOperation, Issuer: t.Issuer, Fingerprint: b.Fingerprint,
@@ -228,7 +228,7 @@ func applyMemberCertificate(tx *transaction, b *MemberCertificate) (any, error) 
 		memberTable.put(tx, m)
 		return nil, nil
 	case b.Shown || m.Fingerprint != b.Expect:
-		return nil, api.Errorf(api.Conflict, "The certificate of member %q was replaced meanwhile", m.Name).WithHint("try again")
+		return nil, api.Errorf(api.Conflict, "The certificate of member %q was replaced concurrently", m.Name).WithHint("try again")
 	case b.Certificate == "":
 		return nil, badRequest("a member needs a certificate")
 	}

@@ -62,7 +62,6 @@ func (s *Store) Apply(index, term uint64, entry []byte) ([]Result, []Event, erro
 	results := make([]Result, len(steps))
 	for i, st := range steps {
 		results[i] = b.run(st)
-		results[i].Err = reword(results[i].Err)
 	}
 	next := &View{txn: s.db.Txn(false), index: index, term: term, servers: v.servers, counts: b.counts, logs: b.logs}
 	next.marked = slices.ContainsFunc(steps, step.isMark)

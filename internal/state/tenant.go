@@ -88,7 +88,7 @@ func (t *Tenant) violation(kind string, settings *Profile, least reach) *api.Err
 	maps.DeleteFunc(judged.Config, func(key, _ string) bool { return keyReach(key) < least })
 	maps.DeleteFunc(judged.Devices, func(_ string, d map[string]string) bool { return t.deviceReach(settings.Project, d) < least })
 	if all := t.rules(settings.Project).deviceViolations(kind, judged); len(all) > 0 {
-		return reword(all[0].err)
+		return all[0].err
 	}
 	return nil
 }

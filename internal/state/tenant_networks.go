@@ -86,7 +86,7 @@ func (t *Tenant) nameViolation(kind string, old, next *Profile) *api.Error {
 		}
 		alone := &Profile{Name: next.Name, Devices: map[string]map[string]string{name: device}}
 		if all := t.rules(next.Project).deviceViolations(kind, alone); len(all) > 0 {
-			return reword(all[0].err)
+			return all[0].err
 		}
 		if missing != nil {
 			return api.Errorf(missing.Reason, "Device validation failed for %q: %s", name, missing.Message).WithHint("%s", missing.Hint)

@@ -105,7 +105,7 @@ func (v *View) simulate(change func(*transaction) error) (*View, error) {
 		err = tx.follow(true)
 	}
 	if err != nil {
-		return nil, rewordError(err)
+		return nil, err
 	}
 	tx.Txn.Commit()
 	after := *v

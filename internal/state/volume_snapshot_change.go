@@ -195,7 +195,7 @@ func (tx *readTx) checkSnapshotName(p Subject, name string) error {
 	if p.Volume != nil {
 		err = api.Errorf(api.Conflict, "Snapshot %q already in use", name)
 	}
-	return err.WithHint("choose another name, or delete that snapshot first")
+	return err.WithHint("choose another name, or rename that snapshot first")
 }
 
 // checkTimes rejects a time that JSON cannot encode in every zone.

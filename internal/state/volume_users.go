@@ -30,12 +30,12 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 		if !tx.mayDisclose("") { // the user may be in another project
 			users[0] = "a disk"
 		}
-		return inUse.WithHint("choose another name than %q, which %s names already", next.Name, users[0])
+		return inUse.WithHint("choose a name other than %q, which %s already references", next.Name, users[0])
 	}
 	for _, p := range profiles {
 		for _, other := range entityTable.list(txn, "place", e.sortKey()) {
 			if other.ID != e.ID && !other.Deleting {
-				return inUse.WithHint("another member has a volume %q, too, and the profile %q means both: remove the disk from it first",
+				return inUse.WithHint("another member also has a volume %q, and profile %q references both; remove the disk from the profile first",
 					e.Name, p.Name)
 			}
 		}
@@ -44,7 +44,7 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 				if !tx.mayDisclose(i.Project) {
 					return inUse.WithHint("another project has the profile %q, too: remove the disk from it first", p.Name)
 				}
-				return inUse.WithHint("the project %q has a volume %q, too, and the profile %q means both: remove the disk from it first",
+				return inUse.WithHint("project %q also has a volume %q, and profile %q references both; remove the disk from the profile first",
 					i.Project, e.Name, p.Name)
 			}
 			instances = append(instances, i)
@@ -57,7 +57,7 @@ func (tx *readTx) checkReferrers(e, next *Entity) error {
 		}
 	}
 	if len(indirectUsers(txn, e)) > 0 {
-		return inUse.WithHint("a profile of the project %q names it, and may mean other volumes, too: remove the disk from it first",
+		return inUse.WithHint("a profile of project %q references it, and possibly other volumes of that name; remove the disk from the profile first",
 			api.DefaultProject)
 	}
 	return nil

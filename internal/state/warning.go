@@ -322,5 +322,5 @@ func applyWarningDelete(tx *transaction, b *WarningDelete) (any, error) {
 }
 
 func warningNotFound() error {
-	return api.Errorf(api.NotFound, "Warning not found").WithHint("see incus warning list --all for those that there are")
+	return api.Errorf(api.NotFound, "Warning not found").WithHint("see incus warning list --all")
 }

@@ -2,88 +2,59 @@ package state
 
 import (
 	"regexp"
-	"strings"
-	"sync"
+	"slices"
 
 	"incusd/api"
 )
 
-// Before featureReasonOnly, the text of a rejection is stored in the request table, where its length decides which requests
-// are evicted. Members that stored different texts could disagree on whether a resent command is a duplicate. The commands
-// therefore keep the texts of command versions 1 to 3, and reword translates them where they leave the package. A rejection
-// that only a later version can produce needs no translation: change its text in place.
+// Before featureReasonOnly, the request table retains the text of a rejection. The recorded logs of those formats must replay to
+// their snapshots, so the texts that occur in them are retained as they were released. Any other text may change.
 
-// reword returns a copy of a rejection with the current message and hint; nil for nil.
-func reword(err *api.Error) *api.Error {
-	if err == nil {
-		return nil
-	}
-	c := *err
-	c.Message = rewordText(c.Message)
-	c.Hint = rewordText(c.Hint)
-	return &c
+// releasedTexts turn a current message or hint into the released one.
+var releasedTexts = []struct {
+	current  *regexp.Regexp
+	released string
+}{
+	{regexp.MustCompile(`^The certificate already belongs to member (.*)$`), "The certificate belongs to member $1 already"},
+	{regexp.MustCompile(`^The object no longer exists$`), "The object is gone"},
+	{regexp.MustCompile(`^new members are added to this group$`), "every cluster has it: new members are put in it"},
+	{regexp.MustCompile(`^join again; every join generates`), "join again; every join takes"},
+	{regexp.MustCompile(`^see incus warning list --all$`), "$0 for those that there are"},
+	{regexp.MustCompile(`^stop that server and wait`), "stop that server for good and wait"},
+	{regexp.MustCompile(`^remove its members first:`), "take its members out first:"},
+	{
+		regexp.MustCompile(`^first run the same command with --target MEMBER for each member$`),
+		"say first what is each member's own: the same command with --target MEMBER, once for each member of the cluster",
+	},
 }
 
-// rewordError is reword for the result of a check outside Apply.
-func rewordError(err error) error {
-	if err == nil {
-		return nil
+// asReleased returns a result as the formats before featureReasonOnly retain it.
+func asReleased(res Result) Result {
+	if res.Err == nil {
+		return res
 	}
-	return reword(api.AsError(err))
+	res.Err = new(*res.Err)
+	for _, text := range releasedTexts {
+		res.Err.Message = text.current.ReplaceAllString(res.Err.Message, text.released)
+		res.Err.Hint = text.current.ReplaceAllString(res.Err.Hint, text.released)
+	}
+	return res
 }
 
-var formatVerb = regexp.MustCompile(`%[.0-9]*[dqsv]`)
-
-// A translation is a row of rewordings, split into the literal text around the verbs.
-type translation struct{ released, current []string }
-
-var translations = sync.OnceValue(func() (all []translation) {
-	for _, r := range rewordings {
-		all = append(all, translation{formatVerb.Split(r.released, -1), formatVerb.Split(r.current, -1)})
-	}
-	return all
-})
-
-func rewordText(text string) string {
-	for _, t := range translations() {
-		if args, ok := formatArgs(text, t.released); ok {
-			var out strings.Builder
-			for n, arg := range append(args, "") {
-				out.WriteString(t.current[n] + arg)
+// evictWordedRejections evicts all requests up to the last one that retains a text. A member that has replayed it may have another
+// text than one that has read it from a snapshot, and their digests must agree.
+func (tx *transaction) evictWordedRejections() {
+	for n, r := range slices.Backward(tx.logs.requests.all) {
+		if r.Result.Err != nil {
+			for range n + 1 {
+				tx.evictOldestRequest()
 			}
-			return out.String()
+			return
 		}
 	}
-	return text
 }
 
-// formatArgs returns the parts of text between the literals, if it consists of them from its start to its end.
-func formatArgs(text string, literals []string) (args []string, ok bool) {
-	last := len(literals) - 1
-	if last == 0 {
-		return nil, text == literals[0]
-	}
-	text, ok = strings.CutPrefix(text, literals[0])
-	if !ok {
-		return nil, false
-	}
-	text, ok = strings.CutSuffix(text, literals[last])
-	if !ok {
-		return nil, false
-	}
-	for _, literal := range literals[1:last] {
-		var arg string
-		arg, text, ok = strings.Cut(text, literal)
-		if !ok {
-			return nil, false
-		}
-		args = append(args, arg)
-	}
-	return append(args, text), true
-}
-
-// reworded returns current, or released while an older member is in the cluster. It is for a change that rewordings
-// cannot express, such as a part of a text, or a text that depends on the state.
+// reworded returns current, or released in the replay of a log from before featureIncusMessages.
 func (tx *readTx) reworded(released, current string) string {
 	if tx.has(featureIncusMessages) {
 		return current

@@ -1,44 +1,27 @@
 package state
 
 import (
-	"os"
-	"path/filepath"
-	"slices"
-	"strings"
+	"bytes"
 	"testing"
+
+	"incusd/api"
 )
 
-func TestRewordingsMatchTheReleasedTexts(t *testing.T) {
-	files, _ := filepath.Glob("*.go")
-	var code strings.Builder
-	for _, name := range files {
-		if !strings.HasPrefix(name, "wording") && !strings.HasSuffix(name, "_test.go") {
-			data, err := os.ReadFile(name)
-			if err != nil {
-				t.Fatal(err)
-			}
-			code.Write(data)
+func TestUpgradeEvictsTheTextsOnWhichMembersMayDiffer(t *testing.T) {
+	var snapshots [][]byte
+	for _, text := range []string{"as released", "as this build words it"} {
+		w := clusterAtVersion(t, 3)
+		w.refused(api.NotFound, KindGroupDelete, GroupDelete{Name: "missing"})
+		retained := w.s.View().logs.requests.all
+		retained[len(retained)-1].Result.Err.Message = text
+		w.must(KindConfigSet, ConfigSet{Set: map[string]string{"user.a": "1"}})
+		w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion, Members: []string{"id1"}})
+		if n := len(w.s.View().logs.requests.all); n != 2 {
+			t.Errorf("%d requests are retained, want the two after the rejection", n)
 		}
+		snapshots = append(snapshots, persist(t, w.s.View()))
 	}
-	for _, r := range rewordings {
-		for _, literal := range formatVerb.Split(r.released, -1) {
-			if !strings.Contains(code.String(), literal) {
-				t.Errorf("no command produces %q", r.released)
-			}
-		}
-		if !slices.Equal(formatVerb.FindAllString(r.released, -1), formatVerb.FindAllString(r.current, -1)) {
-			t.Fatalf("%q and %q have different verbs", r.released, r.current)
-		}
-		released, want := formatVerb.ReplaceAllString(r.released, "<arg>"), formatVerb.ReplaceAllString(r.current, "<arg>")
-		if got := rewordText(released); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
-func TestRewordingLeavesQuotedTextAlone(t *testing.T) {
-	const text = `Invalid value "The object is gone"`
-	if got := rewordText(text); got != text {
-		t.Errorf("got %q", got)
+	if !bytes.Equal(snapshots[0], snapshots[1]) {
+		t.Errorf("the snapshots differ:\n%s\n%s", snapshots[0], snapshots[1])
 	}
 }
