@@ -123,9 +123,8 @@ type ClusterMember struct {
 	Architecture string `json:"architecture" yaml:"architecture"`
 	// Silent is true if the member is online, but has stopped answering the leader. Incus does not have this field.
 	Silent bool `json:"silent,omitempty" yaml:"silent,omitempty"`
-	// Offline is true if the leader has declared the member offline, also while Status shows a maintenance. Incus does not have
-	// this field.
-	Offline bool `json:"offline,omitempty" yaml:"-"`
+	// Offline is true if the member is offline, and Status shows its maintenance instead. Incus does not have this field.
+	Offline bool `json:"offline,omitempty" yaml:"offline,omitempty"`
 }
 
 // Roles of a member on the wire.

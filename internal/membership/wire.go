@@ -52,7 +52,7 @@ func Member(view *raftstore.View, m *state.Member, now time.Time) api.ClusterMem
 		Message:          message,
 		Architecture:     m.Architecture,
 		Silent:           silent && status == StatusOnline && view.Stale == nil,
-		Offline:          m.Offline,
+		Offline:          m.Offline && status != StatusOffline,
 	}
 }
 

@@ -43,6 +43,9 @@ func TestMembersShowMaintenance(t *testing.T) {
 	} {
 		b.apply(state.KindMemberMaintenance, state.MemberMaintenance{ID: "id-2", From: step.from, To: step.to})
 		m := Member(b.Local(), b.member(2), time.Now())
+		if m.Offline != (step.status != "Offline") {
+			t.Errorf("beside the status %s, offline is %t", step.status, m.Offline)
+		}
 		if m.Status != step.status {
 			t.Errorf("%q is shown as %s, expected %s", step.to, m.Status, step.status)
 		}

@@ -154,7 +154,8 @@ export function removeMember(m) {
   async function force(task) {
     /** @type {Member} */
     const current = await get(url);
-    if (!current.offline) throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
+    const isOffline = current.offline || current.status === "Offline";
+    if (!isOffline) throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
     await task.request("DELETE", `${url}?force=1`);
   }
   if (m.status === "Offline") {
