@@ -30,6 +30,9 @@ var incusTexts = map[Detail]string{
 	RemoteUnreachable: "Unable to connect to",
 }
 
+// lastReleaseTexts recognizes the details that release 0.5.0 lacks, and on which a join depends.
+var lastReleaseTexts = map[Detail]string{NameUnresolved: "name resolution failed", LargePacketsLost: "drops packets of the full MTU"}
+
 func (d Detail) Error() string { return string(d) }
 
 // WithDetail returns a copy of e with that detail.
@@ -44,6 +47,9 @@ func (e *Error) Is(target error) bool {
 	detail, ok := target.(Detail)
 	if !ok || e.Detail != "" {
 		return ok && e.Detail == detail
+	}
+	if text, known := lastReleaseTexts[detail]; known {
+		return strings.Contains(e.Message, text)
 	}
 	text, known := incusTexts[detail]
 	return known && e.Hint == "" && strings.Contains(e.Message, text) // Incus sends no hint either

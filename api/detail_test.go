@@ -31,3 +31,10 @@ func TestDetailDecidesAndTextOnlyForIncus(t *testing.T) {
 		t.Error("the detail hides the reason")
 	}
 }
+
+func TestProblemsOfAJoinAreRecognizedFromTheLastRelease(t *testing.T) {
+	unresolved := api.Errorf(api.AddressInvalid, "Address b:8443: name resolution failed: no such host").WithHint("check DNS")
+	if !errors.Is(unresolved, api.NameUnresolved) || errors.Is(unresolved, api.LargePacketsLost) {
+		t.Errorf("%v is misjudged", unresolved)
+	}
+}

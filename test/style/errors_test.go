@@ -11,7 +11,7 @@ import (
 
 // foreignErrors lists the files and directories that match the errors of another program or of a library.
 var foreignErrors = []string{
-	"api/detail.go",                               // Incus
+	"api/detail.go",                               // Incus, and the last release
 	"internal/clustertest/",                       // support for tests
 	"internal/host/network/dnsmasq_supervisor.go", // dnsmasq
 	"internal/host/restic/",                       // restic

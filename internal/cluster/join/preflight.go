@@ -146,7 +146,7 @@ func (a *attempt) verifyNames(ctx context.Context, present []string) []api.Error
 func (a *attempt) verifyNamesWith(ctx context.Context, address string, cert *x509.Certificate) []api.Error {
 	report, err := a.cfg.Connect(address, cert).Preflight(ctx, a.joinRequest())
 	if err == nil {
-		return slices.DeleteFunc(report.Problems, func(p api.Error) bool { return p.Detail != api.NameUnresolved })
+		return slices.DeleteFunc(report.Problems, func(p api.Error) bool { return !p.Is(api.NameUnresolved) })
 	}
 	if name := resolve.Name(address); name != "" && ctx.Err() == nil {
 		_, err = a.cfg.Lookup(ctx, name)
