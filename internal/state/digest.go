@@ -30,6 +30,9 @@ type Digest map[string]string
 func (v *View) Digest(interrupted func() error) (Digest, error) {
 	digest := Digest{}
 	for _, t := range tables {
+		if t == (requestTable{}) && !v.Has(FeatureFreeTexts) { // see evictWordedRejections
+			continue
+		}
 		sum := sha256.New()
 		enc := json.NewEncoder(sum)
 		err := t.each(v, func(rec any) error {

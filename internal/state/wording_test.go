@@ -15,6 +15,9 @@ func TestUpgradeEvictsTheTextsOnWhichMembersMayDiffer(t *testing.T) {
 		retained := w.s.View().logs.requests.all
 		retained[len(retained)-1].Result.Err.Message = text
 		w.must(KindConfigSet, ConfigSet{Set: map[string]string{"user.a": "1"}})
+		if digest, _ := w.s.View().Digest(func() error { return nil }); digest["request"] != "" {
+			t.Error("the requests are compared while their texts may differ")
+		}
 		w.must(KindClusterUpgrade, ClusterUpgrade{Version: CommandVersion, Members: []string{"id1"}})
 		if n := len(w.s.View().logs.requests.all); n != 2 {
 			t.Errorf("%d requests are retained, want the two after the rejection", n)
