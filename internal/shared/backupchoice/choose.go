@@ -29,10 +29,12 @@ func Default[V Version](versions []V, lineage []string) V {
 	}
 	versions = prefer(versions, isInLineage)
 	versions = prefer(versions, func(v V) bool { return v.Backup().Defect == "" })
-	versions = prefer(versions, func(v V) bool { return !v.Backup().Foreign })
+	// What another cluster has of the subject itself is that cluster's own history. An origin may well be foreign.
+	versions = prefer(versions, func(v V) bool { return !v.Backup().Foreign || v.SubjectID() != lineage[0] })
 	for _, id := range lineage { // the first ID with a version excludes the others
 		versions = prefer(versions, func(v V) bool { return v.SubjectID() == id })
 	}
+	versions = prefer(versions, func(v V) bool { return !v.Backup().Foreign })
 	versions = prefer(versions, func(v V) bool { return slices.Contains(v.Backup().DefaultFor, v.SubjectID()) })
 	// An old cluster that has returned still writes to a repository that this cluster has not claimed.
 	versions = prefer(versions, func(v V) bool { return !v.Backup().Predecessor })

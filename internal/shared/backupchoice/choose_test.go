@@ -45,6 +45,8 @@ func TestDefaultFollowsThePreferencesInOrder(t *testing.T) {
 		{"an origin in place of a defect", "a o", "o default, a truncated", 0},
 		{"an origin without a default", "a o", "o, o, o truncated", 1},
 		{"this cluster's origin before another cluster's subject", "a o", "o default, a default foreign", 0},
+		{"the nearest origin, also of another cluster", "a o p", "o default foreign, p default", 0},
+		{"this cluster's backup of an origin", "a o", "o default, o default foreign", 0},
 		{"a defect before a namesake", "a", "a truncated, b default", 0},
 		{"the latest of the deleted", "", "a default, b default", 1},
 		{"the latest of the deleted, if the existing one has no backup", "c", "a default, b default", 1},

@@ -205,6 +205,13 @@ func choose(history []version, wanted api.BackupSubject, existing *api.BackupSta
 		lineage = append([]string{existing.SubjectID}, existing.Origins...)
 	}
 	chosen := backupchoice.Default(history, lineage)
+	// An origin in another cluster has gone on since the restore, so it is no substitute for the subject's own backups.
+	own := filter(history, func(v version) bool {
+		return existing != nil && v.SubjectID() == existing.SubjectID && !v.backup.Foreign
+	})
+	if chosen.backup.Foreign && len(own) > 0 {
+		chosen = backupchoice.Default(own, lineage)
+	}
 	if prefix == "" && chosen.backup.Defect != "" {
 		return version{}, api.Errorf(api.Conflict, "The %s has no usable backup; the latest one is %s",
 			describe("", wanted), printable(chosen.backup.Defect)).
