@@ -1,9 +1,11 @@
 package document
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf8"
@@ -31,7 +33,7 @@ func Read[T any](data []byte) (object T, doc *Document, err error) {
 	if err != nil {
 		return object, nil, err
 	}
-	if doc, err = parse(withoutFence(text)); err != nil || doc.Empty() {
+	if doc, err = parse(joinSurrogates(withoutFence(text))); err != nil || doc.Empty() {
 		return object, doc, err
 	}
 	if err := conform(doc.root, reflect.TypeFor[T]()); err != nil {
@@ -39,6 +41,21 @@ func Read[T any](data []byte) (object T, doc *Document, err error) {
 	}
 	err = yamltext.Decode(doc.root, &object)
 	return object, doc, err
+}
+
+var jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|\\.`)
+
+// joinSurrogates replaces the escaped surrogate pairs of JSON, which YAML lacks, by their characters. Python writes emoji that way.
+func joinSurrogates(text string) string {
+	if !json.Valid([]byte(text)) {
+		return text
+	}
+	return jsonEscape.ReplaceAllStringFunc(text, func(escape string) string {
+		if len(escape) > len(`\n`) {
+			_ = json.Unmarshal([]byte(`"`+escape+`"`), &escape) // it is a part of valid JSON
+		}
+		return escape
+	})
 }
 
 // parse returns the only non-empty document. Empty ones, such as after a trailing "---", are ignored.

@@ -170,3 +170,10 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestJSONMayEscapeEmojiAsSurrogatePairs(t *testing.T) {
+	got, err := Decode[map[string]string]([]byte(`{"a": "\ud83d\udcbe \u00e9\n", "b": "\\ud83d\\udcbe"}`))
+	if err != nil || got["a"] != "💾 é\n" || got["b"] != `\ud83d\udcbe` {
+		t.Errorf("got %q, %v", got, err)
+	}
+}

@@ -77,7 +77,7 @@ var variants = []struct {
 	{"no-break space before a value", replacing("note: ", "note: \u00a0"), `line 3: "\u00a0Größe 💾" begins with the invisible`},
 	{"zero-width space after a value", replacing("💾", "💾\u200b"), `line 3: "Größe 💾\u200b" ends with the invisible character U+200B`},
 	{"byte-order mark of a second file", replacing("user.note", "\uFEFFuser.note"), "line 3: \"\\ufeffuser.note\" begins with the"},
-	{"surrogate pair of JSON", replacing("Größe 💾", `"Größe \ud83d\udcbe"`), "line 3 or earlier: invalid YAML (found invalid Unicode"},
+	{"surrogate pair in YAML", replacing("Größe 💾", `"Größe \ud83d\udcbe"`), "line 3 or earlier: invalid YAML (found invalid Unicode"},
 }
 
 func TestVariantsOfAPreseedAreReadAlikeOrRefused(t *testing.T) {
