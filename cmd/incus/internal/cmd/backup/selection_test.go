@@ -115,3 +115,15 @@ func TestAllCoversTheVolumeOfAnExcludedInstance(t *testing.T) {
 		t.Errorf("%+v", all)
 	}
 }
+
+func TestNameNeverMeansAnotherClustersOriginInPlaceOfADefect(t *testing.T) {
+	cat := &catalog{
+		statuses: []api.BackupStatus{record("a:web", false)},
+		backups:  []api.OffsiteBackup{taken(1, "a:web"), foreign(taken(2, "o:web"))},
+	}
+	cat.statuses[0].Origins, cat.backups[0].Defect = []string{"o"}, api.BackupTruncated
+	web := api.BackupSubject{Name: "web"}
+	if got, err := choose(cat.history(web), web, &cat.statuses[0], ""); !errors.Is(err, api.Conflict) {
+		t.Errorf("the name means %q: %v", got.backup.ID, err)
+	}
+}
