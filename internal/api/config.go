@@ -196,8 +196,8 @@ type Daemon interface {
 	Started() <-chan struct{}
 	// Ready is closed when the start is complete.
 	Ready() <-chan struct{}
-	// CheckFormat fails while the store is outdated, with what the upgrade waits for. It may block until Ready is closed.
-	CheckFormat(ctx context.Context) error
+	// CheckFormat fails while the store is outdated, with what the upgrade waits for.
+	CheckFormat() error
 	// Stopping reports whether a shutdown has begun.
 	Stopping() bool
 	// Shutdown stops everything but the listeners, which the daemon closes after the answer was sent. With force it

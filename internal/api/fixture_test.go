@@ -242,7 +242,7 @@ func newFakeDaemon() *fakeDaemon {
 func (d *fakeDaemon) Started() <-chan struct{} { return d.started }
 func (d *fakeDaemon) Ready() <-chan struct{}   { return d.ready }
 
-func (d *fakeDaemon) CheckFormat(context.Context) error { return nil }
+func (d *fakeDaemon) CheckFormat() error { return nil }
 
 func (d *fakeDaemon) Stopping() bool {
 	d.mu.Lock()

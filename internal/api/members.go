@@ -27,6 +27,7 @@ func memberError(err error) error {
 
 // membersGet lists the members: GET /1.0/cluster/members. It is answered from stale data too.
 func (s *Server) membersGet(c *call) (reply, error) {
+	s.warnIfOutdated(c)
 	view, err := clustered(s.cfg.Store.ReadOrStale(c.Context()))
 	if err != nil {
 		return reply{}, memberError(err)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"incusd/api"
+	"incusd/internal/config/support"
 	"incusd/internal/state"
 )
 
@@ -34,7 +35,10 @@ func (s *Server) refuseOutdated(route *Route, r *http.Request, who *caller) erro
 	if answers && route.Method == http.MethodGet {
 		return nil
 	}
-	err := s.cfg.Daemon.CheckFormat(r.Context()) // every change waits for an upgrade that is about to finish
+	if route.Path != "/internal/ready" { // its client repeats the call, and shows the last error
+		_ = await(r.Context(), s.cfg.Daemon.Ready(), "") // a daemon that has just started may be about to raise the format
+	}
+	err := s.cfg.Daemon.CheckFormat()
 	switch {
 	case err == nil || answers:
 		return nil
@@ -42,4 +46,12 @@ func (s *Server) refuseOutdated(route *Route, r *http.Request, who *caller) erro
 		return api.Errorf(api.UpgradeUnfinished, "%v", api.UpgradeUnfinished) // the error names members
 	}
 	return err
+}
+
+// warnIfOutdated explains why members may look offline, or online without services.
+func (s *Server) warnIfOutdated(c *call) {
+	if err := s.cfg.Daemon.CheckFormat(); err != nil && c.caller.kind&administrators != 0 {
+		obstacle := api.AsError(err)
+		support.Warn(c.Context(), []string{obstacle.Message + "; " + obstacle.NextStep()})
+	}
 }

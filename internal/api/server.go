@@ -380,6 +380,8 @@ func (s *Server) fail(w http.ResponseWriter, r *http.Request, err error) {
 // as debug lines. In this way problems of the server itself stand out in the log.
 func failureLevel(e *api.Error) slog.Level {
 	switch {
+	case e.Reason == api.UpgradeUnfinished: // guards repeat their calls every two seconds while the store is outdated
+		return slog.LevelDebug
 	case e.Reason == api.NotAuthorized, e.Status() == http.StatusServiceUnavailable, e.Status() == http.StatusGatewayTimeout:
 		return slog.LevelWarn
 	case e.Status() >= http.StatusInternalServerError && e.Status() != http.StatusNotImplemented:

@@ -16,7 +16,7 @@ func (c control) Started() <-chan struct{} { return c.daemon.started }
 
 func (c control) Ready() <-chan struct{} { return c.daemon.ready }
 
-func (c control) CheckFormat(ctx context.Context) error { return c.daemon.checkFormat(ctx) }
+func (c control) CheckFormat() error { return c.daemon.checkFormat() }
 
 func (c control) Stopping() bool { return c.daemon.stopping.Load() }
 

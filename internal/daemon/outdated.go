@@ -48,7 +48,10 @@ func (d *Daemon) reportUpgradeObstacle(ctx context.Context) {
 		if !view.HasQuorum() {
 			remedy = "see docs/how-to/quorum-loss.md"
 		}
-		obstacle.Hint += ". If a member will never return: " + remedy
+		if len(old) == 0 {
+			obstacle.Hint = "upgrade incusd on " + strings.Join(silent, ", ") + ", and start it"
+		}
+		obstacle.Hint += ". Only if a member will never return: " + remedy
 	}
 	if last := d.upgradeObstacle.Swap(obstacle); ctx.Err() == nil && (last == nil || last.Message != obstacle.Message || last.Hint != obstacle.Hint) {
 		d.log.Error("services are not started", "err", obstacle.Message, "hint", obstacle.Hint)
@@ -77,13 +80,8 @@ func (d *Daemon) probeMembers(ctx context.Context, view *raftstore.View) (old, s
 	return old, silent
 }
 
-// checkFormat fails while the store is outdated. It first gives a daemon that has just started the time to apply its log, and to
-// raise the format.
-func (d *Daemon) checkFormat(ctx context.Context) error {
-	select {
-	case <-d.ready:
-	case <-ctx.Done():
-	}
+// checkFormat fails while the store is outdated.
+func (d *Daemon) checkFormat() error {
 	view := d.current.Local()
 	if !view.IsOutdated() {
 		return nil

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -101,8 +102,10 @@ func TestLostMemberDoesNotHoldUpAnUpgrade(t *testing.T) {
 	stopAll(members, syscall.SIGKILL)
 	spawn(first, binaries.Dir)
 	spawn(members[2], binaries.Dir)
-	awaitRefusal(first, "do not answer: m2.*incus cluster remove --force m2", "list")
-	first.Incus("cluster", "list")
+	awaitRefusal(first, "do not answer: m2.*upgrade incusd on m2, and start it.*incus cluster remove --force m2", "list")
+	if said, err := first.Try(t.Context(), "cluster", "list"); err != nil || !strings.Contains(said, "services start only when") {
+		t.Errorf("the list of members does not explain the wait: %v\n%s", err, said)
+	}
 	first.Incus("cluster", "remove", "--force", "--yes", "m2")
 	awaitNewestFormat(first)
 	first.Incus("storage", "volume", "create", "local", "later", "--target", "m3")
