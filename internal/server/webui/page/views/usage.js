@@ -80,8 +80,7 @@ function Recorded({ url, period }) {
     return [
       isEmpty ? note(`No usage was recorded in the last ${period}.`) : graphs(times, times.length * h.step_seconds, h),
       !isEmpty && url.includes("/instances/") && note("On ZFS, most writes count for the member and not for the container."),
-      h.unavailable &&
-        note(`Any time on these members is missing, because they are unreachable: ${h.unavailable.join(", ")}.`),
+      h.unavailable && note(`Any time on these members is missing, because they are unreachable: ${h.unavailable.join(", ")}.`),
     ];
   });
 }
