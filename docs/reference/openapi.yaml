@@ -9695,7 +9695,7 @@ components:
         message:
           type: string
         offline:
-          description: '`offline` is true if the leader has declared the member offline, also while `status` shows a maintenance. Incus does not have this field.'
+          description: '`offline` is true if the member is offline, and `status` shows its maintenance instead. Incus does not have this field.'
           type: boolean
         roles:
           type: array
