@@ -409,7 +409,8 @@ func (s *Server) Run(ctx context.Context, method, path string, in any) error {
 			reason = string(api.Internal)
 		}
 		hint, _ := op.Metadata["hint"].(string)
-		return &api.Error{Reason: api.Reason(reason), Message: op.Err, Hint: hint}
+		detail, _ := op.Metadata["detail"].(string)
+		return &api.Error{Reason: api.Reason(reason), Detail: api.Detail(detail), Message: op.Err, Hint: hint}
 	}
 	return nil
 }
