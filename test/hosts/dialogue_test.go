@@ -1,7 +1,6 @@
 package hosts
 
 import (
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -48,9 +47,4 @@ func TestDialogueForgivesMistakesOnATerminal(t *testing.T) {
 		t.Errorf("%d tokens were refused; one that is pasted again replaces its beginning:\n%s", n, say.text())
 	}
 	requireJoined(t, one, two)
-
-	for _, command := range regexp.MustCompile(`(?m)^    incus network .*$`).FindAllString(say.text(), -1) {
-		two.sh(command, "")
-	}
-	one.sh("incus profile device get default eth0 network", "^incusbr0$")
 }

@@ -16,12 +16,11 @@ func TestFormingByHostName(t *testing.T) {
 		g.says("getent ahostsv4 "+g.name, `^127\.0\.1\.1 `)
 	}
 	one.answer("yes", "server1", "server1", "no", "", "no", "yes", "dir")
-	one.sh("incus network create net0 bridge.mode=overlay")
 	two.answer("yes", "server2", "yes", "yes", one.sh("incus cluster add -q server2"), "yes")
 	one.says("incus cluster list -c us -f csv", "^https://server1:8443,ONLINE\nhttps://server2:8443,ONLINE$")
 
 	one.importTiny()
-	one.sh("incus launch tiny a -n net0 --target server1; incus launch tiny b -n net0 --target server2")
+	one.sh("incus launch tiny a --target server1; incus launch tiny b --target server2")
 	address := one.await("incus list b -f csv -c 4", `^([\d.]+) `)
 	one.await("incus list a -f csv -c 4", `^[\d.]+ `)
 	one.sh("incus exec b -- sh -c 'cd /root; echo hello >index.html; busybox httpd -p 80'")

@@ -14,12 +14,12 @@ func (g *guest) answer(answers ...string) string {
 	return g.sh("incus admin init <<'END'\n" + strings.Join(answers, "\n") + strings.Repeat("\n", 20) + "END")
 }
 
-// bootstrap forms a cluster with the default answers, which choose ZFS and no network, and adds a bridge.
+// bootstrap forms a cluster with the default answers, which choose ZFS and an overlay.
 func (g *guest) bootstrap() {
 	g.t.Helper()
 	g.answer("yes", "", "no", "", "no")
 	g.says("incus storage list -f csv; incus cluster list -c nu -f csv", `^local,zfs,.*CREATED\nserver1,https://192.0.2.101:8443$`)
-	g.sh("incus network create incusbr0; incus network attach-profile incusbr0 default eth0")
+	g.says("incus network get incusbr0 bridge.mode; incus config get cluster.mesh", "^overlay\ntrue$")
 }
 
 // booted waits until systemd has started all units of a container, and returns the container's IPv4 address.

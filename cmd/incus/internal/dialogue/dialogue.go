@@ -16,7 +16,6 @@ import (
 	"incusd/cmd/incus/internal/clusterops"
 	"incusd/cmd/incus/internal/preseed"
 	"incusd/cmd/incus/internal/prompt"
-	"incusd/cmd/incus/internal/table"
 )
 
 // A Dialogue asks the questions of "incus admin init", worded as in the Incus documentation. The caller applies the
@@ -56,13 +55,7 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server, 
 			return nil, err
 		}
 	}
-	printed, err := d.YesNo(ctx, `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `, false)
-	if err != nil {
-		return nil, err
-	}
-	if printed {
-		err = table.WriteYAML(a.Stdout, p.Printable())
-	}
+	p.PrintRequested, err = d.YesNo(ctx, `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `, false)
 	return p, err
 }
 

@@ -27,6 +27,9 @@ func (d *Dialogue) askServer(ctx context.Context, p *preseed.Preseed, clustered 
 		return err
 	}
 	nic, err := d.AskNetwork(ctx, p, clustered)
+	if err == nil && nic == nil && clustered {
+		nic, err = p.ProposeOverlay(ctx, d.app, d.client)
+	}
 	if err != nil {
 		return err
 	}

@@ -13,16 +13,20 @@ import (
 	"incusd/cmd/incus/internal/clusterops"
 )
 
-// Apply configures the server according to p. It is idempotent.
-func Apply(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
-	if p.Joins() {
-		return Join(ctx, a, c, p)
+// Bootstrap applies the configuration and, if p enables clustering, bootstraps the cluster. An optional network comes last, so that
+// it cannot prevent the rest. If the host cannot have that network, Bootstrap removes it from p.
+func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+	required, optional := p.withoutOptional()
+	if err := bootstrap(ctx, a, c, required); err != nil || optional == nil {
+		return err
 	}
-	return Bootstrap(ctx, a, c, p)
+	if !tryNetwork(ctx, a, c, *optional, p.Profiles[0]) {
+		*p = *required
+	}
+	return ctx.Err()
 }
 
-// Bootstrap applies the configuration and, if p enables clustering, bootstraps the cluster.
-func Bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+func bootstrap(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
 	cluster, etag, err := c.Cluster(ctx)
 	if err != nil {
 		return err

@@ -35,6 +35,8 @@ type Preseed struct {
 	Token *api.ClusterMemberJoinToken `yaml:"-"`
 	// Confirmed says that the user has seen what a join deletes, and has agreed.
 	Confirmed bool `yaml:"-"`
+	// PrintRequested says that the user of a dialogue wants to see the preseed.
+	PrintRequested bool `yaml:"-"`
 	// Source is the parsed document, or nil if the preseed was not read from a file.
 	Source *document.Document `yaml:"-"`
 }
@@ -50,6 +52,8 @@ type Volume struct {
 type Network struct {
 	api.NetworksPost `yaml:",inline"`
 	Project          string `yaml:"project,omitempty"`
+	// Optional marks the overlay that a dialogue proposes. A host that cannot have it forms the cluster without it.
+	Optional bool `yaml:"-"`
 }
 
 // Profile is an entry of the profiles section.

@@ -2,6 +2,7 @@
 package admininit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"incusd/cmd/incus/internal/cli"
 	"incusd/cmd/incus/internal/dialogue"
 	"incusd/cmd/incus/internal/preseed"
+	"incusd/cmd/incus/internal/table"
 )
 
 // initFlags are the flags of "incus admin init".
@@ -37,6 +39,7 @@ func NewCommand(a *cli.App) *cobra.Command {
 		Short: "Initialize a standalone server, or bootstrap or join a cluster",
 		Long: "Initialize a standalone server, or bootstrap or join a cluster.\n\n" +
 			"Without flags, the command is interactive and changes nothing until the last question is answered.\n" +
+			"Unless it is given an existing interface, it gives a new cluster an encrypted overlay network.\n" +
 			"A server that has instances keeps them when it joins; the command first shows what would change.",
 		Example: "  incus admin init\n  incus admin init --auto --storage-backend btrfs --storage-create-loop 20\n" +
 			"  incus admin init --preseed < server1.yaml\n  incus admin init --preseed --dry-run < join.yaml",
@@ -139,13 +142,32 @@ func run(ctx context.Context, a *cli.App, f initFlags) error {
 	if f.dryRun {
 		return preseed.DryRun(ctx, a, c, p)
 	}
-	if err := preseed.Apply(ctx, a, c, p); err != nil {
+	if err := applyAndPrint(ctx, a, c, p); err != nil {
 		return err
 	}
 	if a.StdoutIsTerminal && !a.Quiet {
 		printResult(ctx, a, c)
 	}
 	return nil
+}
+
+// applyAndPrint applies p, and prints it if the user has asked for that. The preseed of a bootstrap is printed afterwards, even after a
+// failure, because only then is it known whether the host can have the proposed network.
+func applyAndPrint(ctx context.Context, a *cli.App, c *client.Client, p *preseed.Preseed) error {
+	show := func() error {
+		if !p.PrintRequested {
+			return nil
+		}
+		return table.WriteYAML(a.Stdout, p.Printable())
+	}
+	if !p.Joins() {
+		err := preseed.Bootstrap(ctx, a, c, p)
+		return cmp.Or(err, show())
+	}
+	if err := show(); err != nil {
+		return err
+	}
+	return preseed.Join(ctx, a, c, p)
 }
 
 // obtainPreseed returns the preseed from the file, the flags or the dialogue.

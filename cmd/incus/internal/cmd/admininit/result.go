@@ -101,14 +101,13 @@ func (s setup) networkCommands() []string {
 	if preseed.HasNIC(s.profile) {
 		return nil
 	}
-	attach := func(name string) string { return "incus network attach-profile " + name + " default eth0" }
 	if i := slices.IndexFunc(s.networks, func(n api.Network) bool { return n.Managed }); i >= 0 {
-		return []string{attach(s.networks[i].Name)}
+		return []string{preseed.AttachCommand(s.networks[i].Name)}
 	}
 	name := preseed.FreeBridgeName(s.networks)
 	create := "incus network create " + name
 	if s.members > 0 {
-		create += "    # with bridge.mode=overlay it connects containers on all members"
+		create += " bridge.mode=overlay    # without that key, it does not connect containers on different members"
 	}
-	return []string{create, attach(name)}
+	return []string{create, preseed.AttachCommand(name)}
 }

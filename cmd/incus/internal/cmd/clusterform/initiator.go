@@ -352,13 +352,17 @@ func (h *initiator) askPreseed(ctx context.Context, chosen []session.Guest) (*pr
 	return p, h.askOverlay(ctx, p)
 }
 
-const overlayQuestion = "Connect the bridge across all servers? This overlay is encrypted, and uses UDP at the servers' port (yes/no) [default=no]: "
+const overlayQuestion = "Connect the bridge across all servers? This overlay is encrypted, and uses UDP at the servers' port (yes/no) "
 
-// askOverlay offers to turn a new bridge into an overlay. It is the last question, and the end of the input selects its
-// default, so that scripts need not answer it.
+// askOverlay offers to turn a new bridge into an overlay, which is the default unless the servers share one host. It is the last
+// question, and the end of the input declines it, so that scripts need not answer it.
 func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
-	for _, bridge := range p.Networks {
-		connect, err := h.prompt.YesNo(ctx, overlayQuestion, false)
+	fallback := "yes"
+	if preseed.IsLoopback(h.address) {
+		fallback = "no"
+	}
+	for i, bridge := range p.Networks {
+		connect, err := h.prompt.YesNo(ctx, overlayQuestion+"[default="+fallback+"]: ", fallback == "yes")
 		switch {
 		case errors.Is(err, prompt.ErrInputEnded):
 			fmt.Fprintln(h.app.Stdout)
@@ -366,6 +370,7 @@ func (h *initiator) askOverlay(ctx context.Context, p *preseed.Preseed) error {
 			return err
 		case connect:
 			bridge.Config["bridge.mode"] = "overlay"
+			p.Networks[i].Optional = true
 		}
 	}
 	return nil
