@@ -4,7 +4,7 @@ import "time"
 
 // States of a Replica.
 const (
-	// ReplicaUnassigned: no member can hold the replica.
+	// ReplicaUnassigned: no member can hold the replica, or the instance cannot have one.
 	ReplicaUnassigned = "unassigned"
 	// ReplicaInitializing: the holder has no complete round yet.
 	ReplicaInitializing = "initializing"
@@ -56,7 +56,7 @@ type Replica struct {
 	// Epoch changes with each of these members.
 	Epoch uint64 `json:"epoch" yaml:"epoch"`
 	State string `json:"state" yaml:"state"`
-	// Interval is replication.interval, as a duration such as 1m0s.
+	// Interval is replication.interval or its default, as a duration such as 1m0s. It is 0s if the instance cannot have a replica.
 	Interval string `json:"interval" yaml:"interval"`
 	// Round is the number of the last complete round, which has all writes before CapturedAt. Both are zero without one, and
 	// AgeSeconds is then -1.
@@ -68,6 +68,8 @@ type Replica struct {
 	// Failover is the state of automatic failover. FailoverReason explains FailoverUnprotected, or a delay of the takeover.
 	Failover       string `json:"failover" yaml:"failover"`
 	FailoverReason string `json:"failover_reason,omitempty" yaml:"failover_reason,omitempty"`
+	// Ineligible is why automatic failover is impossible until the instance or the cluster is changed, also for a stopped instance.
+	Ineligible string `json:"ineligible,omitempty" yaml:"ineligible,omitempty"`
 	// FailoverTimeout is the number of seconds from a failure of the owner to the takeover, which follows
 	// cluster.failover_timeout; 0 unless failover is armed.
 	FailoverTimeout int64 `json:"failover_timeout,omitempty" yaml:"failover_timeout,omitempty"`

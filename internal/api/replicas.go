@@ -29,6 +29,16 @@ func (s *Server) replicasGet(c *call, view *raftstore.View, scope projectScope) 
 			rows = append(rows, s.showReplica(c, view, r))
 		}
 	}
+	for _, p := range view.Projects() {
+		if !c.lists(scope, p.Name) {
+			continue
+		}
+		for _, i := range view.Instances(p.Name) {
+			if shown, isListed := replication.RenderUnreplicated(view.View, i); isListed {
+				rows = append(rows, shown)
+			}
+		}
+	}
 	slices.SortFunc(rows, func(a, b api.Replica) int {
 		return cmp.Or(cmp.Compare(a.Project, b.Project), cmp.Compare(a.Instance, b.Instance))
 	})
@@ -58,11 +68,17 @@ func findReplication(view *raftstore.View, i *state.Instance) (*state.Replicatio
 	if r, ok := view.Replication(i.ID); ok {
 		return r, nil
 	}
+	if why := view.WhyUnreplicated(i); why != "" {
+		return nil, api.Errorf(api.NotFound, "Instance %q is not replicated: %s", i.Name, why)
+	}
 	return nil, api.Errorf(api.NotFound, "Instance %q is not replicated", i.Name).WithHint("to keep a replica: incus config set %s %s=1m", i.Name, state.ReplicationInterval)
 }
 
 // replicaGet shows the replica of an instance: GET /1.0/instances/NAME/replica.
 func (s *Server) replicaGet(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	if shown, isListed := replication.RenderUnreplicated(view.View, i); isListed {
+		return ok(view, shown), nil
+	}
 	r, err := findReplication(view, i)
 	if err != nil {
 		return reply{}, err

@@ -109,7 +109,7 @@ func (v *View) FailoverIsPaused() bool {
 }
 
 // followProtection derives the settings of r.Protection from an instance's expanded configuration. If strict is set, it
-// rejects a new escape.
+// rejects a new escape, unless toleratesEscape.
 func (tx *readTx) followProtection(r *Replication, i *Instance, config map[string]string,
 	devices map[string]map[string]string, strict bool) error {
 	p, before := &r.Protection, r.Protection
@@ -129,19 +129,19 @@ func (tx *readTx) followProtection(r *Replication, i *Instance, config map[strin
 		p.Suspended = ""
 	}
 	p.Escape = tx.view().findEscape(i.Project, config, devices)
-	if strict && p.Escape != "" && p.Escape != before.Escape {
+	if strict && p.Escape != "" && p.Escape != before.Escape && !tx.view().toleratesEscape(i, before) {
 		return errEscape(i, p.Escape)
 	}
 	return nil
 }
 
-// checkNoFailover rejects automatic failover for an instance that is not replicated.
-func checkNoFailover(i *Instance, config map[string]string) error {
-	if config[ReplicationFailover] != "auto" {
+// checkNoFailover rejects automatic failover for an instance without an interval, until there is a default one.
+func (tx *readTx) checkNoFailover(i *Instance, config map[string]string) error {
+	if config[ReplicationFailover] != "auto" || tx.has(FeatureDefaultInterval) {
 		return nil
 	}
 	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover without a replica", i.Name).
-		WithHint("set %s, or unset %s", ReplicationInterval, ReplicationFailover)
+		WithHint("until all members are upgraded, also set %s, or unset %s", ReplicationInterval, ReplicationFailover)
 }
 
 // raiseLeaseSeq makes seq the lowest sequence number of the leases without a replication.

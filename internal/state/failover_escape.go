@@ -8,16 +8,28 @@ import (
 	"incusd/api"
 )
 
-// CheckProtectable rejects an instance with automatic failover that its fence would not contain.
+// CheckProtectable rejects an instance with automatic failover that its fence would not contain, unless toleratesEscape.
 func (v *View) CheckProtectable(i *Instance) error {
 	config, devices := v.Expand(i)
-	if config[ReplicationFailover] != "auto" {
+	var before Protection
+	if r, ok := v.Replication(i.ID); ok {
+		before = r.Protection
+	}
+	if config[ReplicationFailover] != "auto" || v.toleratesEscape(i, before) {
 		return nil
 	}
 	if escape := v.findEscape(i.Project, config, devices); escape != "" {
 		return errEscape(i, escape)
 	}
 	return nil
+}
+
+// toleratesEscape reports whether an instance may be unprotected because of an escape. A profile asks for failover wherever that is
+// possible, so only an instance's own key rules out an escape. But no change ends the protection of a running container as a side
+// effect: the container would get the device while its holder could still take over.
+func (v *View) toleratesEscape(i *Instance, before Protection) bool {
+	endsProtection := i.Running && before.Auto && before.Escape == ""
+	return v.Has(FeatureDefaultInterval) && i.Config[ReplicationFailover] == "" && !endsProtection
 }
 
 func errEscape(i *Instance, escape string) error {

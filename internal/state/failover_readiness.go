@@ -17,10 +17,8 @@ func (v *View) FailoverObstacle(r *Replication) string {
 		return fmt.Sprintf("member %q may have taken over before the cluster was recovered", v.Unconfirmed(r))
 	case v.FailoverIsPaused():
 		return FailoverPaused + " is set"
-	case p.Escape != "":
-		return p.Escape
-	case len(v.Members()) < minFailoverMembers:
-		return "the cluster needs three members, of which one may be a witness"
+	case v.Ineligibility(r) != "":
+		return v.Ineligibility(r)
 	case !v.shouldRun(r, i):
 		return "the instance is stopped"
 	case r.Last == nil || r.Holder == "":
@@ -33,6 +31,14 @@ func (v *View) FailoverObstacle(r *Replication) string {
 		return "the instance is being promoted"
 	}
 	return ""
+}
+
+// Ineligibility returns the obstacle to automatic failover that lasts until the instance's devices or the members change, or "".
+func (v *View) Ineligibility(r *Replication) string {
+	if r.Protection.Auto && r.Protection.Escape == "" && len(v.Members()) < minFailoverMembers {
+		return "the cluster needs three members, of which one may be a witness"
+	}
+	return r.Protection.Escape
 }
 
 // MayArm reports whether the owner of an instance should keep its lease armed. A holder that is not ready is a reason for the

@@ -83,5 +83,16 @@ func (v *View) FailoverProblems(now time.Time) (all []Problem) {
 		}
 		all = append(all, problem)
 	}
+	for _, i := range instanceTable.list(v.txn, primary) {
+		if !i.Running || i.Ephemeral { // an ephemeral instance is not meant to outlast its host
+			continue
+		}
+		if why := v.WhyUnreplicated(i); why != "" {
+			all = append(all, Problem{
+				Type: WarnFailover, Member: i.MemberID, Project: i.Project, Entity: i.ID, Severity: api.WarningModerate,
+				Message: i.Name + ": " + why,
+			})
+		}
+	}
 	return all
 }

@@ -92,6 +92,7 @@ const (
 	FeatureConfirmedExpiry   Feature = 6 // after a restore or a recovery, a snapshot does not expire before its member confirms the date
 	FeatureCopiedVolumes     Feature = 6 // a copy of an instance gets its own custom volumes, which an older member would share
 	FeatureDefaultBackups    Feature = 6 // the default repository, backups of images, and backups.exclude on disks
+	FeatureDefaultInterval   Feature = 6 // replication.failover=auto alone asks for a replica, and in a profile prevents no launch
 	FeatureDefaultMesh       Feature = 6 // overlays use the mesh by default, and a server can join it without an invitation
 	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
 	FeatureFollowedTargets   Feature = 6 // a forward follows the new address of its target on an overlay, and prevents one on a bridge

@@ -15,6 +15,7 @@ var migrations = []migration{
 	{FeatureClosedProjects, (*transaction).keepProjectsOpen},
 	{FeatureTenantHostNames, (*transaction).keepHostNames},
 	{FeatureTestedKeys, (*transaction).keepKeysTested},
+	{FeatureDefaultInterval, (*transaction).applyDefaultInterval},
 }
 
 // migrate runs the migrations of the formats that the command has reached.

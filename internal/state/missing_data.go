@@ -321,8 +321,8 @@ func (tx *readTx) checkRefillable(p Subject) error {
 		return errHasData(p)
 	case tx.hasCompleteReplica(p.ID):
 		return api.Errorf(api.Conflict, "The %s has a complete replica, which other data would replace", p).
-			WithHint("stop the owner's daemon and take over with \"incus replica promote\", or give the replica up by unsetting %s",
-				ReplicationInterval)
+			WithHint("stop the owner's daemon and take over with \"incus replica promote\", or give the replica up: %s",
+				endReplicationHint)
 	}
 	return cmp.Or(checkNotMoving(tx.Txn, p.ID), tx.view().CheckTakeoverFinal(p.ID))
 }

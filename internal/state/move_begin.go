@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"time"
 
 	"incusd/api"
 )
@@ -157,9 +156,9 @@ func (tx *readTx) draftMove(b *MoveBegin) (*Move, error) {
 		if err := tx.checkReviewed(r, m.Target); err != nil {
 			return nil, err
 		}
-		if interval, _ := time.ParseDuration(expanded(tx.Txn, m.Change.Apply(p.Instance)).Config[ReplicationInterval]); interval <= 0 {
+		if !tx.view().wantsReplica(m.Change.Apply(p.Instance)) {
 			return nil, api.Errorf(api.BadRequest, "A move to the holder of the replica cannot end the replication").
-				WithHint("unset %s before the move, or keep it with -c %[1]s=%s", ReplicationInterval, r.Interval)
+				WithHint("end the replication before the move, or keep it with -c %s=%s", ReplicationInterval, r.Interval)
 		}
 	}
 	for n, v := range m.Volumes {

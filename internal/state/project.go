@@ -250,6 +250,7 @@ func applyProjectUpdate(tx *transaction, b *ProjectUpdate) (any, error) {
 	}
 	p.BackupTag = old.BackupTag
 	projectTable.put(tx, &p)
+	tx.reviewReplications(instancesIn(tx.Txn, p.Name))
 	if !p.HasRestrictionsOf(old) {
 		tx.countRevocation(true)
 	}

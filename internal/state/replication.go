@@ -22,7 +22,7 @@ const (
 // IsReplicationKey reports whether a key of an instance configures its replication.
 func IsReplicationKey(key string) bool { return strings.HasPrefix(key, "replication.") }
 
-// A Replication is the row of an instance that has replication.interval. Its owner sends the root volume, the attached custom
+// A Replication is the row of a replicated instance; see replicationPolicy. Its owner sends the root volume, the attached custom
 // volumes and their snapshots to its holder in rounds. Apply derives the row from the instance; see followReplication.
 type Replication struct {
 	// Instance is the instance's ID.
@@ -37,7 +37,7 @@ type Replication struct {
 	Epoch uint64 `json:"epoch"`
 	// Since is when the epoch began.
 	Since time.Time `json:"since"`
-	// Interval and Target are the values of the keys.
+	// Interval is that of the replicationPolicy, and Target the value of the key.
 	Interval time.Duration `json:"interval"`
 	Target   string        `json:"target,omitempty"`
 	// Volumes has the instance's volumes, root first, and then those that only Last still has.

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/go-memdb"
 )
@@ -60,8 +59,8 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 		return nil
 	}
 	all := expanded(tx.Txn, i)
-	interval, _ := time.ParseDuration(all.Config[ReplicationInterval])
-	if interval <= 0 {
+	policy := tx.view().replicationPolicyOf(i, all.Config)
+	if policy.interval == 0 || policy.optional && !existed && tx.replicaRefusal(i, all.Devices) != "" {
 		if existed {
 			if err := tx.checkReplicaExpendable(old); strict && err != nil {
 				return err
@@ -69,7 +68,7 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 			tx.dropReplication(old, true)
 		}
 		if strict {
-			return cmp.Or(checkNoFailover(i, all.Config), tx.checkUnreplicated(i, all.Devices))
+			return cmp.Or(tx.checkNoFailover(i, all.Config), tx.checkUnreplicated(i, all.Devices))
 		}
 		return nil
 	}
@@ -77,7 +76,7 @@ func (tx *transaction) followReplication(id string, strict bool) error {
 		old = &Replication{Instance: id, Owner: i.MemberID, Protection: Protection{Seq: clusterOf(tx.Txn).LeaseSeq}}
 	}
 	r := *old
-	r.Interval, r.Target, r.Activating = interval, all.Config[ReplicationTarget], nil
+	r.Interval, r.Target, r.Activating = policy.interval, all.Config[ReplicationTarget], nil
 	tx.followVolumes(&r, i, all.Devices)
 	if !existed || r.Owner != i.MemberID {
 		tx.followOwner(&r, i.MemberID)
@@ -119,24 +118,30 @@ func (tx *transaction) followOwner(r *Replication, owner string) {
 	tx.assign(r, owner, holder)
 }
 
-// followVolumes updates r.Volumes, and releases the checkpoints of the volumes that have left.
-func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[string]map[string]string) {
+// replicatedVolumes returns the volumes that a replica of an instance needs, root first.
+func replicatedVolumes(txn *memdb.Txn, i *Instance, devices map[string]map[string]string) (all []ReplicatedVolume) {
 	parents := []string{i.ID}
-	for _, v := range attachedVolumes(tx.Txn, i, devices) {
+	for _, v := range attachedVolumes(txn, i, devices) {
 		parents = append(parents, v.Parent)
 	}
-	before := r.Volumes
-	r.Volumes = nil
 	for _, id := range parents {
-		p, _ := subjectByID(tx.Txn, id)
+		p, _ := subjectByID(txn, id)
 		size := sum{}.plus(p.Size, 1)
 		if p.Size > 0 {
-			size = size.plus(p.Size, snapshotTotalOf(tx.Txn, id).rows)
+			size = size.plus(p.Size, snapshotTotalOf(txn, id).rows)
 		}
-		r.Volumes = append(r.Volumes, ReplicatedVolume{Parent: id, Project: p.Project, Pool: p.Pool, Size: size.bytes()})
+		all = append(all, ReplicatedVolume{Parent: id, Project: p.Project, Pool: p.Pool, Size: size.bytes()})
 	}
+	return all
+}
+
+// followVolumes updates r.Volumes, and releases the checkpoints of the volumes that have left.
+func (tx *transaction) followVolumes(r *Replication, i *Instance, devices map[string]map[string]string) {
+	before := r.Volumes
+	r.Volumes = replicatedVolumes(tx.Txn, i, devices)
 	for _, v := range before {
-		if slices.Contains(parents, v.Parent) && !r.Covers(v.Parent, v.Pool) { // it has moved to another pool
+		isAttached := slices.ContainsFunc(r.Volumes, func(now ReplicatedVolume) bool { return now.Parent == v.Parent })
+		if isAttached && !r.Covers(v.Parent, v.Pool) { // it has moved to another pool
 			r.Last = nil
 		}
 	}

@@ -13,6 +13,9 @@ const (
 	// restrictedInterval is the shortest replication.interval in a restricted project.
 	restrictedInterval        = "restricted.replication.interval"
 	defaultRestrictedInterval = "1m"
+
+	// endReplicationHint says how to do without a replica.
+	endReplicationHint = "unset " + ReplicationInterval + " and set " + ReplicationFailover + "=manual"
 )
 
 // replicationRestriction is keyRestriction for the keys of replication.
@@ -49,11 +52,19 @@ func (tx *readTx) checkReplicationTarget(old, r *Replication) error {
 
 // checkVolumesOwned rejects a replicated instance that shares a custom volume, which a promotion would take from the others.
 func (tx *readTx) checkVolumesOwned(r *Replication, i *Instance) error {
+	if e := tx.sharedVolume(r, i); e != nil {
+		return errSharedReplica(e)
+	}
+	return nil
+}
+
+// sharedVolume returns a custom volume of a replication that another instance mounts too, or nil.
+func (tx *readTx) sharedVolume(r *Replication, i *Instance) *Entity {
 	view := tx.view()
 	for _, v := range r.Volumes[1:] {
 		e, ok := entityTable.get(tx.Txn, primary, v.Parent)
 		if ok && view.Mounts(i, e) && tx.isShared(e, i) {
-			return errSharedReplica(e)
+			return e
 		}
 	}
 	return nil
@@ -65,8 +76,7 @@ func (tx *readTx) checkUnreplicated(i *Instance, devices map[string]map[string]s
 	for _, v := range attachedVolumes(tx.Txn, i, devices) {
 		e, _ := entityTable.get(tx.Txn, primary, v.Parent)
 		for _, r := range replicationTable.list(tx.Txn, "parent", v.Parent) {
-			if other, ok := view.Instance(r.Instance); ok && view.Mounts(other, e) &&
-				expanded(tx.Txn, other).Config[ReplicationInterval] != "" {
+			if other, ok := view.Instance(r.Instance); ok && view.Mounts(other, e) && view.wantsReplica(other) {
 				return errSharedReplica(e)
 			}
 		}
@@ -81,7 +91,8 @@ func (tx *readTx) isShared(e *Entity, i *Instance) bool {
 
 func errSharedReplica(e *Entity) error {
 	return api.Errorf(api.InUse, "A replicated instance cannot share the storage volume %q with another instance", e.Name).
-		WithHint("detach the volume from one of them, or unset %s; a copy can omit it with -d DEVICE,type=none, or use another with -d DEVICE,source=VOLUME", ReplicationInterval)
+		WithHint("detach the volume from one of them, or %s; a copy can omit it with -d DEVICE,type=none, "+
+			"or use another with -d DEVICE,source=VOLUME", endReplicationHint)
 }
 
 // accountReplication updates the usage when a row is added (n is 1) or removed (n is -1).

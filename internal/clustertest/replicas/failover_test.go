@@ -651,8 +651,26 @@ func TestProtectionIsRefusedWhereTheFenceWouldNotHold(t *testing.T) {
 			refused(c.owner.Run(c.Context(), "POST", "/1.0/instances?target=m2", post), want)
 		}
 		refused(c.patch(api.InstancePut{Config: api.ConfigMap{"raw.lxc": "lxc.net.1.type=empty"}}), "raw.lxc")
-		refused(c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationInterval: ""}}), "without a replica")
 		refused(c.patch(api.InstancePut{Config: api.ConfigMap{state.ReplicationMaxAge: "1m"}}), "at least twice")
+	})
+}
+
+func TestOneKeyInAProfileProtectsTheContainersThatCanBeProtected(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverCluster(t, 1)
+		profile := api.ProfilePut{Config: api.ConfigMap{state.ReplicationFailover: "auto"}}
+		fixture.Must(t, c.owner.Run(c.Context(), "PUT", "/1.0/profiles/default", profile))
+		job := fixture.EmptyInstance("job")
+		job.Ephemeral = true
+		fixture.Must(t, c.owner.Run(c.Context(), "POST", "/1.0/instances?target=m2", job))
+		var listed []api.Replica // db0, job and plain
+		c.within(time.Minute, "the protection", func() bool {
+			fixture.Must(t, c.owner.Do(c.Context(), "GET", "/1.0/replicas?recursion=1", nil, &listed))
+			return len(listed) == 3 && listed[2].Failover == api.FailoverProtected
+		})
+		if listed[1].Failover != api.FailoverUnprotected || listed[1].Ineligible == "" || listed[2].Interval != "1m0s" {
+			t.Errorf("the replicas are %+v", listed)
+		}
 	})
 }
 

@@ -112,8 +112,8 @@ var workingInstanceKeys = keys.Table{
 	keys.New("raw.seccomp", lines, "", "Complete seccomp policy in LXC's format; cannot be combined with an allow or deny list"),
 
 	keys.New("replication.failover", keys.OneOf("auto", "manual"), "manual",
-		"Whether the holder [takes over automatically](../how-to/failover.md)"),
-	keys.New("replication.interval", replicationInterval, "(none)",
+		"With `auto`, the instance has a replica, whose holder [takes over automatically](../how-to/failover.md)"),
+	keys.New("replication.interval", replicationInterval, "(`1m` with automatic failover, otherwise none)",
 		"Time between the updates of a [replica](../how-to/replicas.md) on another member").Labeled("Time between rounds"),
 	keys.New("replication.max_age", replicationMaxAge, "(10 intervals, at least `15m`)",
 		"Age of a replica beyond which there is no automatic failover"),

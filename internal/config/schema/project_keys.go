@@ -98,7 +98,8 @@ var workingProjectKeys = keys.Table{
 	keys.New("restricted.networks.filtering", keys.Bool, "(on bridges)",
 		"Whether the [MAC and IP filters](projects.md#enforced-addresses) are mandatory on all NICs"),
 	keys.New("restricted.networks.subnets", uplinkSubnets, "block", "Listen addresses of the forwards that restricted clients can change"),
-	keys.New("restricted.replication.interval", replicationInterval.As("duration"), "1m", "Shortest `replication.interval` in the project"),
+	keys.New("restricted.replication.interval", replicationInterval.As("duration"), "1m",
+		"Shortest `replication.interval` in the project, which also raises its default"),
 	keys.New("restricted.share", keys.Between(1, 100), "10",
 		"Percentage of each [cluster-wide limit](limits.md#shares-of-restricted-projects) that the project may use"),
 	keys.New("restricted.snapshots", allowOrBlock, "block", "Creation of snapshots, also by a schedule, a copy or an import").

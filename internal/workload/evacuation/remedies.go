@@ -69,8 +69,11 @@ func replicaObstacle(view *state.View, i *state.Instance, r *state.Replication, 
 	if i.Config[state.ReplicationInterval] == "" {
 		without = fmt.Sprintf("remove %s from its profile", state.ReplicationInterval)
 	}
-	if r.Protection.Auto {
-		without = fmt.Sprintf("incus config set %s replication.failover=manual%s, then %s", i.Name, project, without)
+	manual := fmt.Sprintf("incus config set %s replication.failover=manual%s", i.Name, project)
+	if config, _ := view.Expand(i); config[state.ReplicationInterval] == "" {
+		without = manual
+	} else if r.Protection.Auto {
+		without = manual + ", then " + without
 	}
 	return obstacle{what, "no other member can hold it", "add a member, or bring one back into service; to do without a replica: " + without}
 }

@@ -44,6 +44,7 @@ func render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		shown.NextHolder = view.MemberName(r.NextHolder)
 	}
 	shown.Failover, shown.FailoverReason = view.FailoverState(r, now)
+	shown.Ineligible = view.Ineligibility(r)
 	if r.Phase().IsArmed() {
 		shown.FailoverTimeout = int64(r.Protection.Timeout.Duration().Seconds())
 	}
@@ -55,6 +56,19 @@ func render(view *state.View, r *state.Replication, now time.Time) api.Replica {
 		shown.Promotion = &api.ReplicaPromotion{At: p.At, From: p.From, CapturedAt: p.CapturedAt, Cause: p.Cause, Undone: p.Undone}
 	}
 	return shown
+}
+
+// RenderUnreplicated returns the entry of an instance that cannot have the replica for which its profile asks; ok is false for any
+// other instance.
+func RenderUnreplicated(view *state.View, i *state.Instance) (shown api.Replica, ok bool) {
+	why := view.WhyUnreplicated(i)
+	if why == "" {
+		return shown, false
+	}
+	return api.Replica{
+		Instance: i.Name, Project: i.Project, Owner: view.MemberName(i.MemberID), OwnerOnline: isOnline(view, i.MemberID),
+		State: api.ReplicaUnassigned, Interval: "0s", AgeSeconds: -1, Failover: api.FailoverUnprotected, FailoverReason: why, Ineligible: why,
+	}, true
 }
 
 // RenderDiverged returns a diverged copy as clients see it.

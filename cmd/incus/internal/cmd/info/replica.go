@@ -15,7 +15,7 @@ import (
 
 // writeReplica prints the state of an instance's replica, if it has one.
 func writeReplica(ctx context.Context, a *cli.App, c *client.Client, i *api.InstanceFull) error {
-	if i.ExpandedConfig["replication.interval"] == "" {
+	if i.ExpandedConfig["replication.interval"] == "" && i.ExpandedConfig["replication.failover"] != "auto" {
 		return nil
 	}
 	r, err := c.Replica(ctx, i.Name)

@@ -2,7 +2,7 @@
 
 import { APIError, asAPIError, call, get } from "../core/api.js";
 import { needsMember, needsQuorum } from "../core/cluster.js";
-import { containerURL } from "../core/containers.js";
+import { asksForReplica, containerURL } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { plain } from "../core/keys.js";
@@ -205,16 +205,19 @@ export const editKey = (target, key) => ({
   steps: ({ value = "" }) => (value ? [keysStep(target, { [key]: value })] : []),
 });
 
+/** @type {(target: Target, key: string) => boolean} */
+const endsReplication = ({ object }, key) => asksForReplica(object.config) && !asksForReplica({ ...object.config, [key]: "" });
+
 /** @type {(target: Target, key: string) => Action} */
 export const unsetKey = (target, key) => ({
   verb: "Unset",
   subject: key,
   icon: "close",
   obstacle: key in target.object.config ? target.obstacle : "The key comes from a profile.",
-  isDestructive: key === "replication.interval",
+  isDestructive: endsReplication(target, key),
   body: () => [
     html`<p>${target.object.profiles ? "The value of a profile, or the default," : "The default"} then applies to ${target.name}.</p>`,
-    key === "replication.interval" && html`<p class="bad">Without an interval, the replica is deleted.</p>`,
+    endsReplication(target, key) && html`<p class="bad">Unless a profile asks for a replica, the replica is deleted.</p>`,
   ],
   steps: () => [keysStep(target, { [key]: "" })],
 });

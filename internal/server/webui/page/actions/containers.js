@@ -2,7 +2,7 @@
 
 import { path } from "../core/api.js";
 import { cluster, isAdministrator, isClustered, needsMember, needsQuorum, targets } from "../core/cluster.js";
-import { attachedVolumes, containerURL, isActive, isApplication, isRunning, isTrue, setting } from "../core/containers.js";
+import { asksForReplica, attachedVolumes, containerURL, isActive, isApplication, isRunning, isTrue, setting } from "../core/containers.js";
 import { counted, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
@@ -155,7 +155,7 @@ export function move(items) {
 function deleted({ container: c }) {
   const volumes = attachedVolumes(c);
   const kill = isActive(c) ? "; it is killed first" : "";
-  const parts = `root disk${setting(c, "replication.interval") ? ", replica" : ""} and snapshots${kill}`;
+  const parts = `root disk${asksForReplica(c.expanded_config) ? ", replica" : ""} and snapshots${kill}`;
   return html`<strong>${qualified(c)}</strong> with its ${parts}.${volumes.length > 0 && ` These volumes stay: ${volumes.join(", ")}.`}`;
 }
 

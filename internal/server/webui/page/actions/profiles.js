@@ -2,7 +2,7 @@
 
 import { path } from "../core/api.js";
 import { needsQuorum } from "../core/cluster.js";
-import { isTrue, setting } from "../core/containers.js";
+import { asksForReplica, isTrue, setting } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { navigate, pageURL } from "../core/router.js";
@@ -63,6 +63,11 @@ export function chooseProfiles(c, profiles) {
   /** @type {(values: Values, key: string) => boolean} */
   const loses = (values, key) =>
     Boolean(setting(c, key)) && !c.config[key] && !profiles.some((p) => values[`profile.${p.name}`] && p.config[key]);
+  /** @type {(values: Values) => boolean} */
+  const losesReplica = (values) => {
+    const chosen = names.filter((name) => values[`profile.${name}`]).map((name) => profiles.find((p) => p.name === name)?.config);
+    return asksForReplica(c.expanded_config) && !asksForReplica(Object.assign({}, ...chosen, c.config));
+  };
   return {
     verb: "Choose",
     subject: `the profiles of ${qualified(c)}`,
@@ -72,7 +77,7 @@ export function chooseProfiles(c, profiles) {
     body: (values) => [
       html`<p>A later profile overrides an earlier one, and the container's own settings override all.</p>`,
       names.map((name) => checkField(`profile.${name}`, name, { defaultChecked: c.profiles.includes(name) })),
-      loses(values, "replication.interval") && html`<p class="bad">This ends the replication, and deletes the replica.</p>`,
+      losesReplica(values) && html`<p class="bad">This ends the replication, and deletes the replica.</p>`,
       loses(values, "backups.schedule") && html`<p class="bad">This ends the backup schedule of that profile.</p>`,
     ],
     steps(values) {

@@ -1,7 +1,7 @@
 // Actions on the replicas of containers.
 
 import { needsAdministrator, needsMember, needsQuorum, targets } from "../core/cluster.js";
-import { containerURL, setting } from "../core/containers.js";
+import { asksForReplica, containerURL, setting } from "../core/containers.js";
 import { date, duration, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { checkField } from "../widgets/fields.js";
@@ -24,7 +24,7 @@ export const protect = (c) => ({
   verb: "Protect",
   icon: "replica",
   subject: qualified(c),
-  obstacle: needsContainer(c) || (setting(c, "replication.interval") ? "" : needsHolder()),
+  obstacle: needsContainer(c) || (asksForReplica(c.expanded_config) ? "" : needsHolder()),
   body: () => [
     html`<p>Another member keeps a replica of the container and its volumes. A takeover loses the writes since the last round.</p>`,
     keyField("instance", "replication.interval", {
@@ -45,10 +45,10 @@ export const unprotect = (c, replica) => ({
   verb: "Delete",
   subject: `the replica of ${qualified(c)}`,
   isDestructive: true,
-  obstacle: c.config["replication.interval"] ? needsContainer(c) : "A profile sets replication.interval.",
+  obstacle: asksForReplica(c.config) ? needsContainer(c) : "A profile asks for the replica.",
   body: () =>
     html`<p>This deletes the replica${replica.holder && ` on ${replica.holder}`}, and ends the failover. The container stays.</p>
-      <p>If a profile also sets replication.interval, the replication continues with the profile's settings instead.</p>`,
+      <p>If a profile also asks for a replica, the replication continues with the profile's settings instead.</p>`,
   steps() {
     const keys = Object.keys(c.config).filter((key) => key.startsWith("replication."));
     return [setKeys(c, Object.fromEntries(keys.map((key) => [key, ""])))];

@@ -32,6 +32,9 @@ export const instanceOf = ({ project, instance }) => ({ project, name: instance 
 /** @type {(c: Container, key: string) => string} */
 export const setting = (c, key) => c.expanded_config?.[key] ?? "";
 
+/** @type {(config?: Record<string, string>) => boolean} */
+export const asksForReplica = (config = {}) => Boolean(config["replication.interval"]) || config["replication.failover"] === "auto";
+
 /** @param {string} value */
 export const isTrue = (value) => ["true", "1", "yes", "on"].includes(value.toLowerCase());
 

@@ -122,6 +122,7 @@ const healthProblem = (item) => Object.values(healthFaults(item)).find(Boolean) 
 /** @param {Item} item */
 function protectionProblem({ container, replica }) {
   if (!replica) return isRunning(container) && !container.ephemeral ? "no replica" : "";
+  if (replica.interval === "0s") return container.ephemeral ? "" : `no replica: ${replica.failover_reason}`;
   if (replica.state !== "current") return replica.failure || `its replica is ${replica.state}`;
   return replica.failover === "unprotected" ? (replica.failover_reason ?? "no automatic failover") : "";
 }

@@ -96,7 +96,8 @@ function containerProblems(item) {
   const updateFailure = container.config["volatile.last_state.update_failure"];
   add("update_rolled_back", "doubt", updateFailure && `Its update was rolled back: ${updateFailure}`);
   const protection = concerns.unprotected.problem(item);
-  if (replica?.state === "current") add("unprotected", "doubt", protection && `No automatic failover: ${protection}`);
+  if (replica?.state === "current" || replica?.interval === "0s")
+    add("unprotected", "doubt", protection && `No automatic failover: ${protection}`);
   else if (replica) add("replica_degraded", "doubt", `Its replica is ${replica.state}${replica.failure ? `: ${replica.failure}` : ""}`);
   else if (isClustered()) add("no-replica", "quiet", protection);
   if (backup?.problem) add("backup_failing", "bad", `Backups: ${backup.problem}`);

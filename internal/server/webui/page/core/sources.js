@@ -1,7 +1,7 @@
 // The lists that several views show.
 
 import { asAPIError, get, path } from "./api.js";
-import { containerKey, isMonitored, setting } from "./containers.js";
+import { asksForReplica, containerKey, isMonitored } from "./containers.js";
 import { objectsPerPause, urlSource } from "./resource.js";
 
 /** @import {Source} from "./resource.js" */
@@ -166,4 +166,4 @@ export function monitoredUsages(all) {
  * @type {(all: Container[]) => Source<Replica[]>}
  */
 export const replicasAmong = (all) =>
-  all.some((c) => setting(c, "replication.interval")) ? replicas : { ...replicas, objects: all.length };
+  all.some((c) => asksForReplica(c.expanded_config)) ? replicas : { ...replicas, objects: all.length };

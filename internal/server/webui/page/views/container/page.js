@@ -4,7 +4,7 @@ import { move, remove, restart, start, stop, update } from "../../actions/contai
 import { clone } from "../../actions/naming.js";
 import { path } from "../../core/api.js";
 import { needsMember } from "../../core/cluster.js";
-import { containerKey, containerPage, containerURL, isApplication, setting } from "../../core/containers.js";
+import { asksForReplica, containerKey, containerPage, containerURL, isApplication } from "../../core/containers.js";
 import { incus, qualified } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { isOfContainer } from "../../core/inventory.js";
@@ -53,7 +53,7 @@ function useItem(identity) {
   const { value: container, error } = useResource(urlSource(containerURL(identity), 3));
   /** @type {Resource<Replica>} */
   const replica = useResource(
-    container && setting(container, "replication.interval") ? urlSource(containerURL(identity, "/replica"), 2) : null,
+    container && asksForReplica(container.expanded_config) ? urlSource(containerURL(identity, "/replica"), 2) : null,
   );
   const backup = useResource(backupStatuses(identity)).value?.find((status) => isOfContainer(status) && status.name === identity.name);
   const project = useResource(sources.projects).value?.find((candidate) => candidate.name === identity.project);

@@ -50,7 +50,7 @@ function replicaCard(item) {
       "Runs on": html`${memberLink(r.owner)}${!r.owner_online && " (not responding)"}`,
       "Replica on": r.holder && html`${memberLink(r.holder)}${!r.holder_online && " (not responding)"}`,
       "Last round": replicaAge(r),
-      Interval: setting(c, "replication.interval"),
+      Interval: setting(c, "replication.interval") || (r.interval !== "0s" && `${r.interval} (default)`),
       Verified: ago(r.verified_at),
       Difference: r.difference,
       "Last takeover": r.promotion && `${date(r.promotion.at)}, from ${r.promotion.from}: ${r.promotion.cause}`,
