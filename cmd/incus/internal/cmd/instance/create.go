@@ -40,7 +40,7 @@ func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 	flags.StringArrayVar(&f.volumes, "volume", nil, "Attach a volume as `[POOL/]VOLUME:PATH[:ro]`, and create it if necessary (repeatable)")
 	addVolumeSizeFlag(cmd, &f.volumeSize)
 	flags.StringArrayVar(&f.files, "file", nil, "Copy a local file or directory into a volume, and mount it as `SOURCE:PATH` (repeatable)")
-	flags.StringArrayVar(&f.ports, "publish", nil, "Publish a port on the member as `[ADDRESS:]PORT:TARGET[/udp]` (repeatable)")
+	flags.StringArrayVar(&f.ports, "publish", nil, "Publish a port as `[ADDRESS:]PORT:TARGET[/udp]` (repeatable)")
 	flags.StringVarP(&f.network, "network", "n", "", "Attach the instance to `NETWORK`")
 	flags.StringVarP(&f.pool, "storage", "s", "", "Create the instance in the storage `POOL`")
 	flags.StringVarP(&f.instanceType, "type", "t", "", "Instance `TYPE`, such as c2-m4 for 2 CPUs and 4 GiB of memory")
@@ -57,6 +57,7 @@ func (f *createFlags) register(a *cli.App, cmd *cobra.Command) {
 const createHelp = "\n\nThe image is an alias or fingerprint on the server, or on an image server, as in images:debian/13.\n" +
 	"If the instance name is omitted, the server generates one.\n" +
 	"Arguments after -- replace the CMD of an OCI image, and keep its ENTRYPOINT.\n" +
+	"On an overlay, --publish with an unused address of the LAN creates or extends a forward, which follows the instance.\n" +
 	"If stdin is not a terminal, the configuration, devices and profiles are read from it as YAML."
 
 func createCommand(a *cli.App) *cobra.Command {
@@ -189,6 +190,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if err == nil {
 		warnIfNoNetwork(a, instance)
 		warnOfDeniedSetuid(a, arg, instance)
+		warnAboutFailover(ctx, a, c, instance, later.proxied)
 		warnAboutApplication(a, arg, instance, warnOfKeptVolumes(ctx, a, c, instance))
 	}
 	if err == nil && start {

@@ -3,10 +3,8 @@ package instance
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"os"
 	"path"
 	"regexp"
@@ -25,8 +23,6 @@ import (
 var (
 	// volumeSyntax captures a host path, or a pool and a volume; the mount point; and the access.
 	volumeSyntax = regexp.MustCompile(`^(?:(/[^:]*)|(?:([^:/.~][^:/]*)/)?([^:/.~][^:/]*)):(/[^:]*)(?::(ro|rw))?$`)
-	// publishSyntax captures the address, the member's ports, the container's ports and the protocol.
-	publishSyntax = regexp.MustCompile(`^(?:([\d.]+|\[[^\]]+\]):)?(\d+(?:-\d+)?):(\d+(?:-\d+)?)(?:/(tcp|udp))?$`)
 )
 
 // parseVolume returns the disk for a value of --volume. That of a volume may lack its pool.
@@ -47,62 +43,6 @@ func parseVolume(text string) (api.ConfigMap, error) {
 		disk["readonly"] = "true"
 	}
 	return disk, nil
-}
-
-// parsePublish returns the proxy device for a value of --publish, and a name for it. The device uses NAT: behind a relay every
-// client would come from localhost, which some programs trust without a password.
-func parsePublish(text string) (name string, proxy api.ConfigMap, err error) {
-	invalid := api.Errorf(api.BadRequest, "Invalid port %q", text).WithHint("use [ADDRESS:]PORT:CONTAINER-PORT[/udp], such as 8080:80")
-	match := publishSyntax.FindStringSubmatch(text)
-	if match == nil {
-		return "", nil, invalid
-	}
-	address, protocol, target := cmp.Or(match[1], "0.0.0.0"), cmp.Or(match[4], "tcp"), "0.0.0.0"
-	ip, err := netip.ParseAddr(strings.Trim(address, "[]"))
-	if err != nil {
-		return "", nil, invalid
-	}
-	if ip.Is6() {
-		target = "[::]"
-	}
-	return protocol + "-" + match[2], api.ConfigMap{
-		"type": "proxy", "nat": "true", "listen": protocol + ":" + address + ":" + match[2], "connect": protocol + ":" + target + ":" + match[3],
-	}, nil
-}
-
-// listenAddress returns the address of a device from parsePublish.
-func listenAddress(proxy api.ConfigMap) netip.Addr {
-	_, endpoint, _ := strings.Cut(proxy["listen"], ":")
-	host, _, _ := strings.CutLast(endpoint, ":")
-	ip, _ := netip.ParseAddr(strings.Trim(host, "[]"))
-	return ip.Unmap()
-}
-
-// checkAddress refuses to publish a port on an address that the instance's member lacks. The server accepts any, because one that
-// is only routed to the member works too.
-func checkAddress(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, ip netip.Addr) error {
-	member := memberOf(c, i)
-	networks, err := member.Networks(ctx, false)
-	if err != nil {
-		return err
-	}
-	if !slices.ContainsFunc(networks, func(n api.Network) bool { return n.Type == "loopback" }) {
-		a.Warnf("the port works only if the instance's host has the address %s, which this project cannot check", ip)
-		return nil
-	}
-	for _, network := range networks {
-		state, err := member.NetworkState(ctx, network.Name)
-		if errors.Is(err, api.NotFound) { // a managed network need not have an interface
-			continue
-		} else if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(state.Addresses, func(own api.NetworkStateAddress) bool { return own.Address == ip.String() }) {
-			return nil
-		}
-	}
-	return api.Errorf(api.BadRequest, "Cannot publish a port on %s: the instance's host does not have that address", ip).
-		WithHint("omit the address, or choose its member with --target; for a routed address, add a proxy device with nat=true")
 }
 
 // A providedFile is a value of --file.
@@ -169,15 +109,11 @@ func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.Instances
 	}
 	maps.Copy(expanded, post.Devices)
 	later.volumeSize = flags.volumeSize
-	for _, text := range flags.ports {
-		name, proxy, err := parsePublish(text)
-		if err != nil {
-			return later, err
-		}
-		addDevice(post.Devices, expanded, name, proxy)
-		if ip := listenAddress(proxy); !ip.IsUnspecified() && !ip.IsLoopback() {
-			later.addresses = append(later.addresses, ip)
-		}
+	if later.proxied, later.forwards, err = planPorts(ctx, c, flags.ports, expanded); err != nil {
+		return later, err
+	}
+	for _, port := range later.proxied {
+		addDevice(post.Devices, expanded, port.protocol+"-"+port.listen, port.proxy())
 	}
 	for _, text := range flags.files {
 		f, err := parseFile(text)
@@ -228,25 +164,37 @@ func checkUnambiguous(volumes []api.StorageVolume, target string) error {
 		WithHint("choose one with --target, or rename the other volumes")
 }
 
-// lateSteps are the parts of a launch that follow the creation of the instance, because they depend on its member.
+// lateSteps are the parts of a launch that follow the creation of the instance, because they depend on its member or its address.
 type lateSteps struct {
 	// disks and files need new volumes.
 	disks      []api.ConfigMap
 	files      []providedFile
 	volumeSize string
-	// addresses are those of published ports, which the member must have.
-	addresses []netip.Addr
+	// proxied are the ports of the proxy devices, whose addresses the member must have.
+	proxied []publishedPort
+	// forwards need the instance's address.
+	forwards []*publishedForward
 }
 
-func (l lateSteps) isEmpty() bool { return len(l.disks)+len(l.files)+len(l.addresses) == 0 }
+func (l lateSteps) isEmpty() bool {
+	return len(l.disks)+len(l.files)+len(l.forwards) == 0 && !slices.ContainsFunc(l.proxied, publishedPort.hasAddress)
+}
 
 func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name string) error {
 	i, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
 	}
-	for _, ip := range l.addresses {
-		if err := checkAddress(ctx, a, c, i, ip); err != nil {
+	for _, port := range l.proxied {
+		if !port.hasAddress() {
+			continue
+		}
+		if err := checkAddress(ctx, a, c, i, port.address); err != nil {
+			return err
+		}
+	}
+	for _, f := range l.forwards {
+		if err := f.apply(ctx, c, name); err != nil {
 			return err
 		}
 	}
@@ -269,11 +217,17 @@ func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name s
 	})
 }
 
-// complete runs the steps for a new instance, and starts it if asked to. It deletes the instance if a step fails.
+// complete runs the steps for a new instance, and starts it if asked to. If a step fails, it deletes the instance and
+// its ports.
 func (l lateSteps) complete(ctx context.Context, a *cli.App, c *client.Client, name string, start bool) error {
 	if err := l.run(ctx, a, c, name); err != nil {
 		ctx, cancel := cleanupContext(ctx)
 		defer cancel()
+		for _, f := range l.forwards {
+			if left := f.undo(ctx, c, name); left != nil {
+				a.Warnf("the forward %s of network %s may still have ports of %s: %v", f.address, f.network, name, left)
+			}
+		}
 		op, refusal := c.DeleteInstance(ctx, name)
 		if left := a.Await(ctx, c, op, refusal); left != nil {
 			a.Warnf("%s is incomplete, and could not be deleted: %v", name, left)
