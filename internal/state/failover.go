@@ -132,6 +132,9 @@ func (tx *readTx) followProtection(r *Replication, i *Instance, config map[strin
 	if strict && p.Escape != "" && p.Escape != before.Escape && !tx.view().toleratesEscape(i, before) {
 		return errEscape(i, p.Escape)
 	}
+	if p.Escape != escapeRawLXC && tx.view().keepsRawLXC(i, before) {
+		p.Escape = escapeFormerRawLXC
+	}
 	return nil
 }
 

@@ -8,6 +8,18 @@ import (
 	"incusd/api"
 )
 
+// The values of Protection.Escape for raw.lxc, whose effect lasts until the container stops.
+const (
+	escapeRawLXC       = "raw.lxc may add interfaces or mounts that the fence does not cover"
+	escapeFormerRawLXC = "it was started with raw.lxc, which the fence does not cover; restart it"
+)
+
+// keepsRawLXC reports whether a container has not been started since raw.lxc was last its escape.
+func (v *View) keepsRawLXC(i *Instance, before Protection) bool {
+	hadRawLXC := before.Escape == escapeRawLXC || before.Escape == escapeFormerRawLXC
+	return hadRawLXC && v.Has(FeatureDefaultInterval) && i.Running && i.TestedKeys != v.startTestedHash(i)
+}
+
 // CheckProtectable rejects an instance with automatic failover that its fence would not contain, unless toleratesEscape.
 func (v *View) CheckProtectable(i *Instance) error {
 	config, devices := v.Expand(i)
@@ -41,7 +53,7 @@ func errEscape(i *Instance, escape string) error {
 // returns "". Unknown device types count as such.
 func (v *View) findEscape(project string, config map[string]string, devices map[string]map[string]string) string {
 	if config["raw.lxc"] != "" {
-		return "raw.lxc may add interfaces or mounts that the fence does not cover"
+		return escapeRawLXC
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
 		switch d := devices[name]; d["type"] {

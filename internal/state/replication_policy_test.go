@@ -99,7 +99,8 @@ func TestProfileWithFailoverAdmitsInstancesThatCannotBeProtected(t *testing.T) {
 	escaping := withDefaultProfile(container("i4", "escaping"))
 	escaping.Instance.Devices["host"] = hostPath
 	w.must(KindInstanceCreate, escaping)
-	if r, ok := w.s.View().Replication("i4"); !ok || !strings.Contains(w.s.View().Ineligibility(r), `disk "host"`) || w.s.View().MayArm(r) {
+	r, ok := w.s.View().Replication("i4")
+	if !ok || !strings.Contains(w.s.View().Ineligibility(r), `disk "host"`) || w.s.View().MayArm(r) {
 		t.Errorf("the replication of an instance with a host path is %+v", r)
 	}
 }
@@ -140,4 +141,23 @@ func TestUpgradeGivesAReplicaToAnInstanceWithFailoverAlone(t *testing.T) {
 	w.requireInterval("i1", 0)
 	w.must(KindClusterUpgrade, ClusterUpgrade{Version: 6, Members: []string{"id1"}})
 	w.requireInterval("i1", time.Minute)
+}
+
+func TestContainerThatWasStartedWithRawLXCIsNotProtectedBeforeItsRestart(t *testing.T) {
+	w := movable(t, false)
+	w.setDefaultProfile(autoFailover)
+	start := func(event string) {
+		w.must(KindInstancePower, InstancePower{ID: "i1", Generation: w.instance("i1").Generation, Running: true, Event: event})
+	}
+	w.must(KindInstanceUpdate, w.withOwnKeys("raw.lxc=lxc.net.1.type=empty"))
+	start("started")
+	w.must(KindInstanceUpdate, w.withOwnKeys())
+	w.must(KindInstanceUpdate, w.withOwnKeys("user.note=1"))
+	if got := w.replication().Protection.Escape; got != escapeFormerRawLXC {
+		t.Errorf("before the restart, the escape is %q", got)
+	}
+	start("restarted")
+	if got := w.replication().Protection.Escape; got != "" {
+		t.Errorf("after the restart, the escape is %q", got)
+	}
 }

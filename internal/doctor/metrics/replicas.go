@@ -23,7 +23,8 @@ func (s *samples) addReplicas(view *raftstore.View, now time.Time) {
 		if age, ok := r.Age(now); ok {
 			s.gauge("incus_replica_age_seconds", "Age of the last complete round of an instance's replica.", age.Seconds(), labels...)
 		}
-		s.gauge("incus_replica_interval_seconds", "The instance's replication.interval, or its default.", r.Interval.Seconds(), labels...)
+		s.gauge("incus_replica_interval_seconds", "The instance's replication.interval, or its default.",
+			r.Interval.Seconds(), labels...)
 		s.gauge("incus_replica_degraded", "1 if an instance is not replicated as configured.", one(degraded[i.ID]), labels...)
 		if failover := replication.Render(view, r, now).Failover; failover != api.FailoverManual && failover != api.FailoverInactive {
 			s.gauge("incus_replica_protected", "1 if an instance with automatic failover would fail over.",

@@ -67,7 +67,8 @@ func RenderUnreplicated(view *state.View, i *state.Instance) (shown api.Replica,
 	}
 	return api.Replica{
 		Instance: i.Name, Project: i.Project, Owner: view.MemberName(i.MemberID), OwnerOnline: isOnline(view, i.MemberID),
-		State: api.ReplicaUnassigned, Interval: "0s", AgeSeconds: -1, Failover: api.FailoverUnprotected, FailoverReason: why, Ineligible: why,
+		State: api.ReplicaUnassigned, Interval: "0s", AgeSeconds: -1,
+		Failover: api.FailoverUnprotected, FailoverReason: why, Ineligible: why,
 	}, true
 }
 

@@ -104,7 +104,8 @@ func planPorts(ctx context.Context, c *client.Client, values []string, devices m
 }
 
 // planForward returns the forward for an address, without ports, or nil if the address needs a proxy device.
-func planForward(ctx context.Context, c *client.Client, address netip.Addr, devices map[string]api.ConfigMap) (*publishedForward, error) {
+func planForward(ctx context.Context, c *client.Client, address netip.Addr, devices map[string]api.ConfigMap) (
+	*publishedForward, error) {
 	overlays, bridges, err := bridgesOf(ctx, c, devices)
 	if err != nil {
 		return nil, err
@@ -236,8 +237,8 @@ func (f *publishedForward) checkFree(port publishedPort) error {
 	if target == "" || slices.Contains(f.before.DeadTargets, target) {
 		return nil
 	}
-	return api.Errorf(api.Conflict, "Cannot publish %s port %s on %s: the forward leads it to %s", port.protocol, port.listen, f.address,
-		cmp.Or(instanceAt(f.before, target), target)).
+	return api.Errorf(api.Conflict, "Cannot publish %s port %s on %s: the forward leads it to %s",
+		port.protocol, port.listen, f.address, cmp.Or(instanceAt(f.before, target), target)).
 		WithHint("choose another port or address, or free it with incus network forward %s; see incus network forward show %s %s",
 			hint, f.network, f.address)
 }
@@ -264,7 +265,9 @@ func (f *publishedForward) otherPorts(forward *api.NetworkForward, instance stri
 func (f *publishedForward) apply(ctx context.Context, c *client.Client, instance string) error {
 	var added []api.NetworkForwardPort
 	for _, p := range f.ports {
-		added = append(added, api.NetworkForwardPort{Protocol: p.protocol, ListenPort: p.listen, TargetPort: p.target, TargetAddress: instance})
+		added = append(added, api.NetworkForwardPort{
+			Protocol: p.protocol, ListenPort: p.listen, TargetPort: p.target, TargetAddress: instance,
+		})
 	}
 	var refusal error
 	if f.before == nil {
@@ -315,6 +318,7 @@ func warnAboutFailover(ctx context.Context, a *cli.App, c *client.Client, i *api
 	} else if len(proxied) > 0 {
 		p := proxied[0]
 		a.Warnf("port %s is published on the host of %s, so its clients lose the service after a failover or a move.\n"+
-			"Hint: on an overlay, an unused address of the LAN follows the instance: --publish ADDRESS:%s:%s", p.listen, i.Name, p.listen, p.target)
+			"Hint: on an overlay, an unused address of the LAN follows the instance: --publish ADDRESS:%s:%s/%s",
+			p.listen, i.Name, p.listen, p.target, p.protocol)
 	}
 }

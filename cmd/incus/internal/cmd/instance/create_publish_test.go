@@ -64,8 +64,10 @@ func requireRefusal(t *testing.T, s *clitest.Shell, command, want string) {
 
 func TestPublishCreatesAForwardForAnAddressOfNoHost(t *testing.T) {
 	s := withOverlay(t)
-	requireNotice(t, s, "launch bb c1 -n net0 --publish 192.0.2.50:80:8080 --publish 192.0.2.50:53-54:53-54/udp --publish 192.0.2.1:22:22", "")
-	requireSent(t, s, "POST "+forwardsPath, `"tcp","listen_port":"80","target_port":"8080","target_address":"c1"`, `"udp","listen_port":"53-54"`)
+	requireNotice(t, s, "launch bb c1 -n net0 --publish 192.0.2.50:80:8080 "+
+		"--publish 192.0.2.50:53-54:53-54/udp --publish 192.0.2.1:22:22", "")
+	requireSent(t, s, "POST "+forwardsPath, `"tcp","listen_port":"80","target_port":"8080","target_address":"c1"`,
+		`"udp","listen_port":"53-54"`)
 	if body := s.Body(t, "POST /1.0/instances"); strings.Contains(body, "192.0.2.50") || !strings.Contains(body, "tcp:192.0.2.1:22") {
 		t.Errorf("the instance is %s", body)
 	}

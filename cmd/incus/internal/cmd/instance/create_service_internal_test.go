@@ -16,10 +16,11 @@ func FuzzServiceFlags(f *testing.F) {
 		if disk, err := parseVolume(text); err == nil && (disk["source"] == "" || !path.IsAbs(disk["path"]) || disk["path"] == "/") {
 			t.Errorf("%q gives the disk %v", text, disk)
 		}
-		if p, err := parsePublish(text); err == nil && strings.HasSuffix(text, "/udp") != strings.HasPrefix(p.proxy()["listen"], "udp:") {
+		p, err := parsePublish(text)
+		if err == nil && strings.HasSuffix(text, "/udp") != strings.HasPrefix(p.proxy()["listen"], "udp:") {
 			t.Errorf("%q gives the proxy %v", text, p.proxy())
 		}
-		if p, err := parsePublish(text); err == nil && !p.address.IsValid() {
+		if err == nil && !p.address.IsValid() {
 			t.Errorf("%q gives a proxy without an address: %v", text, p.proxy())
 		}
 		if name := unusedName(text, map[string]bool{"disk": true}); name == "disk" || api.ValidateName(name) != nil {

@@ -21,8 +21,10 @@ import (
 func NewCommand(a *cli.App) *cobra.Command {
 	cmd := cli.NewGroup("replica", "Manage the replicas of instances",
 		listCommand(a), showCommand(a), syncCommand(a), verifyCommand(a), promoteCommand(a), divergedCommand(a))
-	cmd.Long = cmd.Short + ".\n\nAn instance has a replica on another member while it has replication.failover=auto\nor a replication.interval."
-	cmd.Example = "  incus config set db replication.failover=auto\n  incus replica list\n  incus config set db replication.interval=30s"
+	cmd.Long = cmd.Short + ".\n\nAn instance has a replica on another member " +
+		"while it has replication.failover=auto\nor a replication.interval."
+	cmd.Example = "  incus config set db replication.failover=auto\n  incus replica list\n" +
+		"  incus config set db replication.interval=30s"
 	return cmd
 }
 
@@ -85,8 +87,9 @@ func newListCommand[T any](
 
 func listCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
-		Short:   "List replicas",
-		Long:    "List the replicas of the instances that have replication.failover=auto or a replication.interval.\n\nA takeover loses the writes within a replica's age.",
+		Short: "List replicas",
+		Long: "List the replicas of the instances that have replication.failover=auto or a replication.interval.\n\n" +
+			"A takeover loses the writes within a replica's age.",
 		Example: "  incus replica list\n  incus replica list --all-projects --format json",
 	}
 	return newListCommand(a, cmd, replicaColumns(), "nohasfm", (*client.Client).Replicas)
