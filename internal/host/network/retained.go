@@ -81,6 +81,7 @@ func (m *Manager) releaseRetained(r Retained, pluggedHosts map[string]bool) erro
 	var host Host
 	// If a power cut has truncated the file, the leases are left to expire.
 	if json.Unmarshal(text, &host) == nil && !pluggedHosts[r.HWAddr] {
+		host.Network = r.Network // the bridge may have been renamed since
 		if pluggedHosts[host.Name] {
 			host.Name = ""
 		}

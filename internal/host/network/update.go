@@ -15,8 +15,11 @@ type RollbackError struct{ error }
 func (e RollbackError) Unwrap() error { return e.error }
 
 // Update changes the network from before to next. After an interrupted Update the host may be anywhere between the two.
-// A rename recreates the interfaces. On failure Update rolls back, or returns a RollbackError.
+// A rename recreates the interfaces, unless the bridge has plugged NICs. On failure Update rolls back, or returns a RollbackError.
 func (m *Manager) Update(ctx context.Context, before, next Network) error {
+	for _, container := range containersOf(m.nicsToRename(before, next)) {
+		defer m.nics.Lock(container)() // before the network's lock, as in Plug
+	}
 	defer m.lockNames(before, next)()
 	before, next = normalized(before), normalized(next)
 	if err := m.checkEffects(ctx, before, next); err != nil {
@@ -70,6 +73,12 @@ func (m *Manager) change(ctx context.Context, from, to Network, check bool) (mis
 		return nil, true, err
 	}
 	d := to.driver()
+	if nics := m.nicsToRename(from, to); len(nics) > 0 {
+		if err := m.renameInPlace(ctx, from, to, nics); err != nil {
+			return nil, true, err
+		}
+		from.Name = to.Name
+	}
 	if from.Name != to.Name {
 		err = m.removeOldName(ctx, from, to)
 	} else {
@@ -91,6 +100,7 @@ func (m *Manager) restartServices(ctx context.Context, before, next Network) err
 	if before.ID != next.ID { // the network has passed to another cluster
 		m.servers.stop(before.ID)
 	}
+	before.Name = next.Name // no name is the cause of a failure
 	err := next.driver().startServices(ctx, m, next)
 	onlyTunnel := errors.As(err, new(DegradedError)) && isOverlay(before) && isOverlay(next)
 	if err == nil || !onlyTunnel && !m.sameServer(before, next) {

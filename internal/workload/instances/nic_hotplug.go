@@ -41,6 +41,10 @@ func (h hotplug) Unplug(ctx context.Context, encoded string) error {
 func (h hotplug) Keeps(from, to string) bool {
 	a, errA := spec.DecodeNIC(from)
 	b, errB := spec.DecodeNIC(to)
+	plugged, _, err := h.host.cfg.NICs.PluggedHost(b.Container, b.Device)
+	if err == nil && plugged.Network == b.Parent && b.Parent != "" {
+		a.Parent = b.Parent // the NIC is on that bridge already, which a join has renamed
+	}
 	a.Settings, b.Settings = network.Settings{}, network.Settings{}
 	return errA == nil && errB == nil && reflect.DeepEqual(a, b)
 }
