@@ -37,8 +37,9 @@ type ClusterPut struct {
 	// DiscardMissing lets a server join with a replacement token although it lacks storage pools of its predecessor. The
 	// records of the instances and volumes in those pools are deleted. Incus does not have this field.
 	DiscardMissing bool `json:"discard_missing,omitempty" yaml:"discard_missing,omitempty"`
-	// KeepData lets a standalone server join with its instances, volumes and images. Rename gives some of its objects other names,
-	// and AllowRestart permits the restart of containers that get another name or network. Incus does not have these fields.
+	// KeepData lets a standalone server, or the only member of a cluster, join with its instances, volumes and images. Rename gives
+	// some of its objects other names, and AllowRestart permits the restart of containers that get another name or subnet. Incus does
+	// not have these fields.
 	KeepData     bool         `json:"keep_data,omitempty" yaml:"keep_data,omitempty"`
 	Rename       []JoinRename `json:"rename,omitempty" yaml:"rename,omitempty"`
 	AllowRestart bool         `json:"allow_restart,omitempty" yaml:"allow_restart,omitempty"`

@@ -49,7 +49,7 @@ func (s *Server) clusterPut(c *call, req api.ClusterPut) (reply, error) {
 	}
 	if s.isMember() {
 		_, err := s.read(c.Context())
-		if joins && (errors.Is(err, api.MemberRemoved) || s.mayReturn(req.ClusterToken, err == nil)) {
+		if joins && (errors.Is(err, api.MemberRemoved) || s.mayReturn(req.ClusterToken, err == nil) || s.mayMerge(&req)) {
 			return s.join(c, req) // the join decides whether this server may give up its replica
 		}
 		if errors.Is(err, api.MemberRemoved) {

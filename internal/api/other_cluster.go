@@ -24,7 +24,8 @@ func (s *Server) errAlreadyClustered(req *api.ClusterPut) error {
 	}
 	if len(view.Members()) == 1 {
 		return api.Errorf(api.AlreadyClustered, text, credential, "the only member of its own, as "+self.Name).
-			WithHint("to join the other cluster, run incus admin cluster disable, and then join again")
+			WithHint("to join with its data, run incus admin init, or set keep_data: true in the cluster section of the preseed; " +
+				"otherwise first run incus admin cluster disable")
 	}
 	leave := "incus admin cluster disable"
 	if data := view.DataOf(self.ID); len(data.Instances)+len(data.Volumes) > 0 {
@@ -32,6 +33,13 @@ func (s *Server) errAlreadyClustered(req *api.ClusterPut) error {
 	}
 	return api.Errorf(api.AlreadyClustered, text, credential, "member "+self.Name+" of a cluster with other members").
 		WithHint("to join the other cluster, leave this one with %s, and then join again", leave)
+}
+
+// mayMerge reports whether req is the join with data of a cluster's only member to another cluster.
+func (s *Server) mayMerge(req *api.ClusterPut) bool {
+	view := s.cfg.Store.Local()
+	self, isMember := s.self(view)
+	return req.KeepData && isMember && len(view.Members()) == 1 && s.namesOtherCluster(view, req, self.Token)
 }
 
 // namesOtherCluster reports whether req is a join whose token or certificate this cluster does not know. ownToken is the

@@ -59,7 +59,7 @@ func (l *Lifecycle) beforeJoin(ctx context.Context, req *api.ClusterPut) error {
 		if reason := store.FenceReason(); reason != nil && reason.Reason == api.MemberCopied {
 			return reason
 		}
-		if req.ClusterToken == "" {
+		if req.ClusterToken == "" && !(req.KeepData && l.isOnlyMember()) {
 			return l.errNeedsReplacement()
 		}
 	}
@@ -101,7 +101,9 @@ func (l *Lifecycle) join(ctx context.Context, req api.ClusterPut, requestor *api
 	}
 	err = l.joiner.Join(ctx, req, requestor, progress)
 	l.settleKey()
-	if clustered && (errors.Is(err, api.TokenUsed) || errors.Is(err, api.TokenUnknown) || errors.Is(err, api.TokenExpired) || errors.Is(err, api.TokenRevoked)) {
+	returns := clustered && !(req.KeepData && l.isOnlyMember())
+	if returns && (errors.Is(err, api.TokenUsed) || errors.Is(err, api.TokenUnknown) ||
+		errors.Is(err, api.TokenExpired) || errors.Is(err, api.TokenRevoked)) {
 		return api.AsError(err).WithHint("%s", state.ReturnHint(l.memberName()))
 	}
 	return err

@@ -28,7 +28,9 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate,
 		return "", api.Errorf(api.InUse, "This server has instances or volumes, and the token replaces the witness %q", report.Name).
 			WithHint("%s", state.ReturnHint(cmp.Or(l.memberName(), "NAME")))
 	}
-	if view.Cluster().Enabled {
+	// The only member of a cluster joins another one with its data as a standalone server does.
+	merges := keepData && !report.Replacement && l.isOnlyMember() && !l.sharesHistory(report, presented)
+	if view.Cluster().Enabled && !merges {
 		switch name := l.memberName(); {
 		case !report.Replacement && report.ClusterID != view.Cluster().ID:
 			return "", l.errOtherCluster()
@@ -62,6 +64,12 @@ func (l *Lifecycle) vetJoin(report *api.JoinReport, presented *x509.Certificate,
 		return "", refusal.WithHint("%s", state.ReturnHint("NAME"))
 	}
 	return "", refusal.WithHint("to join with them, run incus admin init, or set keep_data: true in the cluster section of the preseed")
+}
+
+// isOnlyMember reports whether this server is a working cluster by itself.
+func (l *Lifecycle) isOnlyMember() bool {
+	members := l.current.Local().Members()
+	return len(members) == 1 && members[0].ID == l.current.ID() && l.current.Excluded() == nil
 }
 
 // namesOfData names a member's instances or, if it has none, its custom volumes. It returns "" if it has neither.
@@ -134,6 +142,9 @@ func (l *Lifecycle) errNeedsReplacement() error {
 	if excluded := l.current.Excluded(); excluded != nil {
 		refusal = api.Errorf(excluded.Reason, "%s. It can only join with a replacement token", excluded.Message)
 	}
+	if l.isOnlyMember() {
+		return refusal.WithHint("%s. %s", state.ReturnHint(name), l.leaveHint())
+	}
 	return refusal.WithHint("%s. All members must run this version. To delete its data instead: incus admin cluster reset", state.ReturnHint(name))
 }
 
@@ -141,24 +152,27 @@ func (l *Lifecycle) errNeedsReplacement() error {
 func (l *Lifecycle) errOtherCluster() error {
 	refusal := api.AsError(l.errNeedsReplacement())
 	return api.Errorf(refusal.Reason, "%s. The token belongs to another cluster, or to a restored one", refusal.Message).
-		WithHint("if this server's cluster was restored: %s. To give up its data and join another cluster, first run %s",
-			state.ReturnHint(cmp.Or(l.memberName(), "NAME")), l.leaveCommand())
+		WithHint("if this server's cluster was restored: %s. %s", state.ReturnHint(cmp.Or(l.memberName(), "NAME")), l.leaveHint())
 }
 
 // errUnrelatedCluster rejects a token that replaces the member called replaced in a cluster to which this server never belonged.
 func (l *Lifecycle) errUnrelatedCluster(replaced string) error {
 	name := cmp.Or(l.memberName(), "NAME")
 	return api.Errorf(api.AlreadyClustered, "This server has the data of member %q, but the token for %q belongs to another cluster", name, replaced).
-		WithHint("use the token on the server that it was issued for, or get one from this server's own cluster: incus cluster replace %s. "+
-			"To give up this server's data and join the other cluster, first run %s", name, l.leaveCommand())
+		WithHint("use the token on the server that it was issued for, or get one from this server's own cluster: "+
+			"incus cluster replace %s. %s", name, l.leaveHint())
 }
 
-// leaveCommand names the command that makes this server a standalone one.
-func (l *Lifecycle) leaveCommand() string {
-	if l.current.Excluded() == nil { // the server is here because its cluster has no quorum, or has been restored
-		return "incus admin cluster disable, or without a quorum incus admin cluster reset --force"
+// leaveHint says how this server can join another cluster.
+func (l *Lifecycle) leaveHint() string {
+	const giveUp = "To give up its data and join another cluster, first run "
+	switch {
+	case l.isOnlyMember():
+		return "To join another cluster with its data, use a token from incus cluster add, with incus admin init or keep_data: true"
+	case l.current.Excluded() == nil: // the server is here because its cluster has no quorum, or has been restored
+		return giveUp + "incus admin cluster disable, or without a quorum incus admin cluster reset --force"
 	}
-	return "incus admin cluster reset"
+	return giveUp + "incus admin cluster reset"
 }
 
 // fateAtJoin returns the fates for a join that replaces the database old. A join never deletes a volume, not even one that

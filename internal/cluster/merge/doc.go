@@ -1,4 +1,4 @@
-// Package merge lets a standalone server join a cluster with its instances and volumes.
+// Package merge lets a standalone server, or the only member of a cluster, join a cluster with its instances and volumes.
 //
 // [NewPlan] is a pure function of the server's [Inventory], the cluster's state and the request. It decides the names, and rehearses
 // each import on a copy of the cluster's tables, so that every rule of the cluster yields a conflict in advance. An [Importer]

@@ -231,6 +231,39 @@ func TestJoinWithDataSurvivesACrashAtEachStep(t *testing.T) {
 	}
 }
 
+func TestClusterOfOneJoinsWithItsDataOrStaysAsItWas(t *testing.T) {
+	for _, point := range []string{join.PointAdmitted, merge.PointPlanned, merge.PointStep, merge.PointConverted, join.PointFinished} {
+		t.Run(point, func(t *testing.T) {
+			t.Parallel()
+			fixture.Virtual(t, func(t *testing.T) {
+				trap := fixture.NewTrap(point)
+				m, done := newMerger(t, 1, clustertest.OnFailpoint(trap.Failpoint)), make(chan error)
+				m.server.MustBootstrap()
+				plain := m.request()
+				plain.KeepData, plain.AllowRestart, plain.Rename = false, false, nil
+				requireHint(t, m.server.Run(m.Context(), "PUT", "/1.0/cluster", plain), "keep_data: true")
+				plain.KeepData = true
+				fixture.RequireMentions(t, m.server.Run(m.Context(), "PUT", "/1.0/cluster", plain), `has an instance "web"`)
+				own := m.server.View().Cluster()
+
+				go func() { done <- m.join() }()
+				<-trap.Caught
+				fixture.KillBlocked(m.Cluster, m.server, trap.Release)
+				<-done
+				m.server.MustStart()
+				if point == join.PointAdmitted || point == merge.PointPlanned {
+					m.requireStandalone()
+					if now := m.server.View().Cluster(); !now.Enabled || now.Certificate != own.Certificate {
+						t.Error("the failed join has changed the server's cluster")
+					}
+					fixture.Must(t, m.join())
+				}
+				m.requireImported()
+			})
+		})
+	}
+}
+
 func TestJoinWithDataSurvivesTheLeaderAtEachStep(t *testing.T) {
 	for _, point := range mergePoints {
 		t.Run(point, func(t *testing.T) {

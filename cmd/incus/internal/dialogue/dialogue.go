@@ -27,6 +27,8 @@ type Dialogue struct {
 	server *api.Server
 	// discardMissing says that a join gives up the records of the pools that this server lacks.
 	discardMissing bool
+	// isOnlyMember says that the server is a cluster by itself, which can join another one with its data.
+	isOnlyMember bool
 	// InUse may have the devices of the default profile, which the dialogue then replaces only on request.
 	InUse map[string]api.ConfigMap
 }
@@ -61,7 +63,7 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server, 
 
 // askCluster asks whether to bootstrap or join a cluster, then for the required settings.
 func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
-	if d.server.Environment.ServerClustered && !d.mayReturn(ctx) {
+	if d.server.Environment.ServerClustered && !d.MayMerge(ctx) && !d.mayReturn(ctx) {
 		return nil, d.errClustered()
 	}
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
@@ -82,6 +84,13 @@ func (d *Dialogue) askCluster(ctx context.Context) (*preseed.Preseed, error) {
 		return nil, d.errClustered()
 	}
 	return p, d.askBootstrap(ctx, p, address)
+}
+
+// MayMerge reports whether this member is the only one of its cluster, and lets ConfirmJoin plan a join with its data if so.
+func (d *Dialogue) MayMerge(ctx context.Context) bool {
+	members, err := cli.MemberNames(ctx, d.client, nil)
+	d.isOnlyMember = err == nil && slices.Equal(members, []string{d.server.Environment.ServerName})
+	return d.isOnlyMember
 }
 
 // mayReturn reports whether this member may need to rejoin with a replacement token: its cluster lacks a quorum, or a
@@ -172,9 +181,9 @@ func (d *Dialogue) ConfirmJoin(ctx context.Context, p *preseed.Preseed, report *
 	switch {
 	case preseed.Returns(d.server, local, report):
 		question = "This server keeps its instances and volumes, and adopts the cluster's configuration, continue? (yes/no) [default=no] "
-	case d.server.Environment.ServerClustered:
+	case d.server.Environment.ServerClustered && !d.isOnlyMember:
 		return d.errNotReplacement(ctx, p)
-	case HasKnownData(local):
+	case HasKnownData(local) || d.isOnlyMember:
 		keys, err := d.ConfirmPlan(ctx, p, report.MemberConfig)
 		if err != nil {
 			return err

@@ -57,20 +57,21 @@ func runJoin(ctx context.Context, a *cli.App, clusterArg, serverArg string) erro
 		return cli.Errorf(api.NotClustered, "Target isn't a cluster")
 	}
 	joining, _, err := server.Server(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case joining.Environment.ServerClustered:
+	}
+	d := dialogue.New(a, a.Prompter(), server, joining)
+	address, certificate := clusterConn.Peer()
+	isOther := address != "" && client.Fingerprint(certificate) != joining.Environment.CertificateFingerprint
+	if joining.Environment.ServerClustered && !(isOther && d.MayMerge(ctx)) {
 		return api.Errorf(api.AlreadyClustered, "Target server is already clustered").
 			WithHint(`if it has lost its membership, run "incus cluster replace %s" on a member, then "incus admin init" with that token on the server; %s`,
 				joining.Environment.ServerName, clusterops.LeaveHint)
 	}
-	address, certificate := clusterConn.Peer()
 	if address == "" {
 		return api.Errorf(api.BadRequest, "The cluster remote is a unix socket, which other servers cannot reach").
 			WithHint("add it as a remote by its address: incus remote add NAME ADDRESS; or issue a token there: incus cluster add NAME")
 	}
-	d := dialogue.New(a, a.Prompter(), server, joining)
 	p := &preseed.Preseed{Cluster: &preseed.Cluster{}}
 	p.Cluster.Enabled = true
 	if p.Cluster.ServerAddress, err = d.AskAddress(ctx, p); err != nil {
