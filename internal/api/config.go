@@ -88,6 +88,8 @@ type Config struct {
 	Mesh            *mesh.Service
 	// CheckSubnets, if set, is network.CheckSubnets for this host and the members' addresses.
 	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
+	// Routes is network.Routes. CheckSubnets requires it.
+	Routes func() ([]network.Route, error)
 	// Failover answers the guards of members.
 	Failover *failover.Holder
 	// Exports exports and imports instances and volumes. StoredBackups has the archives that this member keeps.

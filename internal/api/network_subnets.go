@@ -33,6 +33,8 @@ type subnetVerdict struct {
 	Overlaps []string   `json:"overlaps,omitempty"`
 	// IsTaken says that an interface that is no managed network has the bridge's name.
 	IsTaken bool `json:"is_taken,omitempty"`
+	// Captured is a route of the host that the bridge would take over, if any.
+	Captured network.Route `json:"captured,omitzero"`
 }
 
 // bridgeChange returns a bridge as this member has it, and as it would be with config. before is zero for a new bridge.
@@ -62,7 +64,14 @@ func (s *Server) subnetVerdict(ctx context.Context, name string, config map[stri
 		return subnetVerdict{Refusal: api.AsError(err)}
 	}
 	interfaces, _ := s.cfg.Entities.Interfaces(ctx) // the creation reports a failure
-	return subnetVerdict{Overlaps: overlaps, IsTaken: slices.ContainsFunc(interfaces, func(n api.Network) bool { return n.Name == name })}
+	routes, err := s.cfg.Routes()
+	if err != nil {
+		return subnetVerdict{Refusal: api.AsError(err)}
+	}
+	verdict := subnetVerdict{Overlaps: overlaps}
+	verdict.IsTaken = slices.ContainsFunc(interfaces, func(n api.Network) bool { return n.Name == name })
+	verdict.Captured, _ = network.CapturedRoute(network.Network{Name: name}, next, routes)
+	return verdict
 }
 
 // subnetCheckGet answers checkSubnets of another member: GET /internal/networks/subnet-check?name=NAME&KEY=VALUE.
@@ -97,7 +106,7 @@ func (s *Server) checkSubnets(c *call, project, kind, name string, config map[st
 }
 
 // askSubnets returns the members' warnings about the subnets of a bridge, or the first refusal. With isImported,
-// a taken name is one, because nobody could change it afterwards.
+// a taken name and a captured route are refusals too, because nobody has chosen the bridge for these hosts.
 func (s *Server) askSubnets(
 	ctx context.Context, view *raftstore.View, name string, config map[string]string, isImported bool,
 ) (warnings []string, err error) {
@@ -131,6 +140,11 @@ func (s *Server) askSubnets(
 		if isImported && verdicts[member].IsTaken {
 			return nil, api.Errorf(api.Conflict, "network %q: %s has an interface of that name", name, member).
 				WithHint("give the network another name in a preseed, with an entry in the list rename")
+		}
+		if route := verdicts[member].Captured; isImported && route.To.IsValid() {
+			return nil, api.Errorf(api.Conflict, "network %q: it would take over the route of %s to %s", name, member, route).
+				WithHint("if that route leads to the joining server, set bridge.mode=overlay on the network, and delete the route; " +
+					"otherwise give the network another subnet")
 		}
 		for _, overlap := range verdicts[member].Overlaps {
 			having[overlap] = append(having[overlap], member)

@@ -28,6 +28,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		Forwards:     &s.Hardware.Forwards,
 		Mesh:         &s.WireGuard,
 		Addresses:    func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix("2001:db8::1/64")}, nil },
+		Routes:       func() ([]network.Route, error) { return nil, nil },
 		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },
 		FindOverlaps: func([]network.Network, []network.Peer) ([]network.Overlap, error) { return nil, nil },
 		Runtime:      s.Containers,

@@ -457,6 +457,7 @@ func (d *Daemon) buildServices() error {
 		Rollouts:        d.rollouts,
 		Mesh:            d.mesh,
 		CheckSubnets:    d.checkSubnets,
+		Routes:          d.host.Routes,
 		Failover:        d.failover.Holder,
 		Resources:       hardware.Read,
 		StorageDrivers:  d.host.Pools.Supported,

@@ -53,8 +53,9 @@ type Host struct {
 	Mesh     mesh.Host
 	// Addresses is network.HostAddresses.
 	Addresses func() ([]netip.Prefix, error)
-	// CheckSubnets and FindOverlaps compare bridges with the host's routes; see package network.
+	// CheckSubnets, Routes and FindOverlaps compare bridges with the host's routes; see package network.
 	CheckSubnets func(before, next network.Network, peers []network.Peer) (overlaps []string, err error)
+	Routes       func() ([]network.Route, error)
 	FindOverlaps func(networks []network.Network, peers []network.Peer) ([]network.Overlap, error)
 
 	Runtime instances.Runtime
@@ -155,6 +156,7 @@ func (d *Daemon) openHost() *Host {
 		Forwards:     forwards.Kernel{Manager: networks},
 		Addresses:    network.HostAddresses,
 		CheckSubnets: network.CheckSubnets,
+		Routes:       network.Routes,
 		FindOverlaps: networks.FindOverlaps,
 		Runtime:      containers,
 		LXCVersion:   lxc,

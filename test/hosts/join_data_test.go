@@ -71,8 +71,8 @@ func TestJoinedContainersMoveAndFailOver(t *testing.T) {
 
 			const names = "web=web-server2 pool=default; "
 			one.sh(names+contentScript, wantContent)
-			subnet := one.sh("incus network get incusbr0 ipv4.address | cut -d. -f1-3", "")
-			one.await("incus list --all-projects -f csv -c 4 | grep -c ^"+subnet, "^4$")
+			subnet := one.sh("incus network get incusbr1 ipv4.address | cut -d. -f1-3", "")
+			one.await("incus list --all-projects -f csv -c 4 | grep -cF "+subnet+".", "^3$")
 			two.sh("ss -Hltn sport = 8080 | wc -l; incus admin recover list -f csv", "^1$")
 
 			one.sh(`incus move web-server2 --target server1 --stateless --refresh; incus move app --target server1 --stateless --refresh
@@ -104,7 +104,8 @@ func TestContainersKeepRunningThroughAJoin(t *testing.T) {
 			one.incus("launch", "debian/13", "theirs", "-d", "eth0,ipv4.address=10.9.0.5")
 			two.incus("image", "import", servers.TinyImage(t), "--alias", "debian/13")
 			two.sh("pool=default keys="+highLeases+"; "+fmt.Sprintf(setup, driver, size)+`
-				incus network create own ipv4.address=10.8.0.1/24 ipv6.address=none; incus launch debian/13 web; incus launch debian/13 other -n own`, "")
+				incus network create own ipv4.address=10.8.0.1/24 ipv4.nat=true ipv6.address=none
+				incus launch debian/13 web; incus launch debian/13 other -n own`, "")
 			two.fillServer()
 			two.await("incus list --all-projects -f csv -c 4 | grep -c ^10", "^4$")
 			const running = `incus list --all-projects -f csv -c np4 | grep -v ^theirs; incus exec web -- busybox grep /data /proc/self/mountinfo | cut -d' ' -f1`
@@ -124,6 +125,82 @@ func TestContainersKeepRunningThroughAJoin(t *testing.T) {
 			two.start()
 			one.await("web=web pool=local; "+contentScript, wantContent)
 			one.await("incus warning list -f csv; incus admin recover list -f csv", "^$")
+		})
+	}
+}
+
+// Both sides have an incusbr0 with a running container, and have enabled clustering.
+//
+//test:long
+func TestDefaultBridgesMergeWithoutARestart(t *testing.T) {
+	for _, modes := range [][2]string{{"standard", "standard"}, {"overlay", "standard"}, {"standard", "overlay"}, {"overlay", "overlay"}} {
+		t.Run(modes[1]+" joins "+modes[0], func(t *testing.T) {
+			m := newManual(t, "").image()
+			defer m.deleteContainers()
+			one, two := m.inUse("server1", ""), m.inUse("server2", "")
+			two.sh("incus delete -f web; incus launch debian/13 db; incus launch debian/13 app", "")
+			two.await("incus list -f csv -c 4 | grep -c ^10", "^2$")
+			for n, h := range []*host{one, two} {
+				h.await("incus list -f csv -c 4 | grep -vc ^10 || true", "^0$")
+				h.sh("incus cluster enable "+h.name+"; incus network set incusbr0 bridge.mode="+modes[n], "")
+			}
+			db := two.sh("incus list ^db -f csv -c 4 | cut -d' ' -f1", "")
+			two.sh(`incus exec db -- sh -c 'echo served >/root/index.html; busybox httpd -h /root; busybox httpd -h /root -p 81'
+				incus network acl create closed
+				incus network acl rule add closed ingress action=reject protocol=tcp destination_port=81
+				incus network set incusbr0 security.acls=closed security.acls.default.ingress.action=allow \
+					security.acls.default.egress.action=allow
+				incus network forward create incusbr0 198.51.100.5 target_address=`+db, "")
+			one.sh("ip route add 198.51.100.5 via 192.0.2.102", "")
+			const running = "incus list -f csv -c np4 | grep -v ^web; incus exec db -- cat /sys/class/net/eth0/ifindex"
+			network := db[:strings.LastIndexByte(db, '.')]
+			reaches := fmt.Sprintf(`app() { incus exec app -- busybox timeout 2 busybox "$@"; }
+				app nslookup -type=a db.incus %[2]s.1 | grep -F %[1]s >/dev/null && app ping -c 1 192.0.2.101 >/dev/null &&
+				! app wget -qO- http://%[1]s:81/ >/dev/null 2>&1 && app wget -qO- http://%[1]s/`, db, network)
+			two.await(reaches, "^served$")
+			before := two.sh(running, "")
+			requireUnchanged := func() {
+				t.Helper()
+				two.await(reaches, "^served$")
+				one.await("busybox timeout 2 busybox wget -qO- http://198.51.100.5/", "^served$")
+				if after := two.sh(running, ""); after != before {
+					t.Errorf("before the join:\n%s\nafter it:\n%s", before, after)
+				}
+			}
+
+			token := one.token("server2")
+			preseed := fmt.Sprintf("cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: %s, keep_data: true}", token)
+			subnet := network + ".0/24"
+			one.sh("ip route add "+subnet+" via 192.0.2.102", "")
+			refusal := two.refused(preseed, "admin", "init", "--preseed")
+			if !strings.Contains(refusal, "route of server1 to "+subnet) {
+				t.Errorf("the refusal is: %s", refusal)
+			}
+			one.sh("ip route delete "+subnet, "")
+			requireUnchanged()
+
+			say := two.terminal("admin", "init")
+			say.answer("clustering?", "yes")
+			say.answer("reach this server?", "")
+			say.answer("joining an existing cluster?", "yes")
+			say.answer("join token?", token)
+			say.expect(`created on all members as "incusbr1"`)
+			say.answer("Join with these changes?", "yes")
+			say.answer("preseed to be printed?", "")
+			m.must(say.end())
+			two.sh("incus network list-leases incusbr1 -f csv | grep -cF "+db+",", "^1$")
+			two.sh("ip -o link show master incusbr0 | grep -c veth || true", "^0$")
+			requireUnchanged()
+			if modes[1] == "overlay" { // the remedy for a routed bridge
+				one.await("incus exec web -- busybox timeout 2 busybox wget -qO- http://"+db+"/", "^served$")
+			}
+
+			two.kill()
+			two.start()
+			requireUnchanged()
+			two.incus("restart", "-f", "app")
+			two.await(reaches, "^served$")
+			one.await("incus warning list -f csv | grep -c incusbr || true", "^0$")
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/base/collect"
 	"incusd/internal/base/wait"
 	"incusd/internal/state"
+	"incusd/internal/workload/entities"
 )
 
 const (
@@ -83,10 +84,13 @@ func (m *Importer) completePlan(ctx context.Context, plan *Plan) (failures []str
 		return nil, err
 	}
 	var problems []error
-	for _, c := range plan.Conversions {
-		if row, exists := view.Entity(c.To); exists && row.Kind != state.EntityVolume {
-			isImported := c.From == c.To && row.Kind == state.EntityNetwork
+	for _, row := range slices.Concat(view.Entities(state.EntityPool), view.Entities(state.EntityNetwork)) {
+		c, isConverted := collect.Find(plan.Conversions, func(c entities.Conversion) bool { return c.To == row.ID })
+		if isConverted {
+			isImported := c.From == row.ID && row.Kind == state.EntityNetwork
 			problems = append(problems, m.cfg.Entities.AwaitCreated(ctx, row, isImported))
+		} else if row.Created && row.Members[m.cfg.Store.ID()].Status == state.EntityPending { // the server's own one had its name
+			_ = m.cfg.Entities.AwaitCreated(ctx, row, false) // nothing imported needs it, and a failure raises a warning
 		}
 	}
 	if view, err = m.cfg.ReadWithin(ctx, stepTimeout); err != nil {

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/base/lock"
 	"incusd/internal/base/wait"
 	"incusd/internal/controller"
+	"incusd/internal/host/network"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -59,6 +60,8 @@ type Config struct {
 	RunningTask func() string
 	// Dir is the daemon's state directory.
 	Dir string
+	// Routes is network.Routes.
+	Routes func() ([]network.Route, error)
 	// PIDOf returns the process ID of an instance's container; 0 if it is stopped.
 	PIDOf func(id string) (int, error)
 	// CheckRestart returns why Restart would fail, as far as that is known.
@@ -119,15 +122,15 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 		return nil, err
 	}
 	own := InventoryOf(view.View, m.cfg.Store.ID())
-	for _, network := range own.Networks {
-		if network.IsOverlay() || network.Members[own.MemberID].Status != state.EntityCreated {
+	for _, n := range own.Networks {
+		if n.IsOverlay() || n.Members[own.MemberID].Status != state.EntityCreated {
 			continue
 		}
-		leases, err := m.cfg.Entities.NetworkLeases(ctx, network.Project, network.Name)
+		leases, err := m.cfg.Entities.NetworkLeases(ctx, n.Project, n.Name)
 		if err != nil {
-			return nil, fmt.Errorf("list the leases of network %q: %w", network.Name, err)
+			return nil, fmt.Errorf("list the leases of network %q: %w", n.Name, err)
 		}
-		own.addLeases(view.View, &network, leases)
+		own.addLeases(view.View, &n, leases)
 	}
 	for _, i := range own.Instances {
 		if !i.Running {
@@ -142,6 +145,9 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 		return nil, fmt.Errorf("list the host's interfaces: %w", err)
 	}
 	own.Interfaces = collect.Map(interfaces, func(n api.Network) string { return n.Name })
+	if own.Routes, err = m.cfg.Routes(); err != nil {
+		return nil, fmt.Errorf("list the host's routes: %w", err)
+	}
 	keys := m.cfg.Local.Config()
 	for _, volume := range own.Volumes {
 		if key := entities.VolumeKey(keys, volume.Pool, volume.Name); key != "" && volume.Project == api.DefaultProject {

@@ -7,6 +7,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/host/network"
 	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
@@ -36,6 +37,8 @@ type Inventory struct {
 	Unrestartable map[string]api.Error `json:"unrestartable,omitempty"`
 	// Interfaces has the names of the host's interfaces, without the managed bridges.
 	Interfaces []string `json:"interfaces,omitempty"`
+	// Routes has the host's routes.
+	Routes []network.Route `json:"routes,omitempty"`
 	// NotImported is api.JoinPlan.NotImported.
 	NotImported []string `json:"not_imported"`
 }
@@ -66,8 +69,8 @@ func InventoryOf(view *state.View, member string) *Inventory {
 	for _, volume := range own.Volumes {
 		own.Snapshots[volume.ID] = values(view.Snapshots(volume.ID))
 	}
-	for _, network := range own.Networks {
-		own.Forwards = append(own.Forwards, values(view.Forwards(network.ID))...)
+	for _, n := range own.Networks {
+		own.Forwards = append(own.Forwards, values(view.Forwards(n.ID))...)
 	}
 	return own
 }
@@ -113,6 +116,11 @@ func (own *Inventory) addLeases(view *state.View, bridge *state.Entity, leases [
 
 // unsettled names an object that the server is still creating, changing or deleting; "" if there is none.
 func unsettled(view *state.View, member string) string {
+	for _, m := range slices.Concat(view.Members(), view.Joining()) {
+		if m.ID != member { // a cluster of one would leave it behind
+			return fmt.Sprintf("the member %q of its own cluster", m.Name)
+		}
+	}
 	for _, i := range view.InstancesOn(member) {
 		if i.Phase != state.InstanceCreated || i.Operation().Kind != "" {
 			return ref{kindInstance, i.Project, i.Name}.String()

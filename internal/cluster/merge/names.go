@@ -213,7 +213,12 @@ func (p *planner) suggest(r ref, name string) bool {
 	if !p.req.Suggest || p.requested[r] {
 		return false
 	}
+	p.renameAndList(r, name)
+	return true
+}
+
+// renameAndList is rename for a name that the request which confirms the plan must repeat.
+func (p *planner) renameAndList(r ref, name string) {
 	p.rename(r, name)
 	p.plan.Suggested = append(p.plan.Suggested, api.JoinRename{Entity: apiEntities[r.kind], Project: r.project, Name: r.name, NewName: name})
-	return true
 }

@@ -1,6 +1,7 @@
 package merge
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,6 +19,44 @@ const networksKey = "restricted.networks.access"
 
 // addressKeys hold the gateway and the subnet of a bridge.
 var addressKeys = []string{"ipv4.address", "ipv6.address"}
+
+// nameNetworks gives a bridge a free name if its running containers would otherwise restart for the subnets of the cluster's
+// namesake. A request that allows restarts, or names the bridge, gets what it has asked for.
+func (p *planner) nameNetworks() {
+	for _, own := range p.own.Networks {
+		r := refOf(&own)
+		theirs, exists := p.cluster.Network(own.Project, own.Name)
+		if !exists || p.requested[r] || p.req.AllowRestart && !p.req.Suggest || !network.TraitsOf(own.Type).OwnsBridge {
+			continue
+		}
+		_, overlaps := overlap(&own, theirs)
+		isRunning := slices.ContainsFunc(p.usersOf(r), func(i *state.Instance) bool { return i.Running })
+		isParent := slices.ContainsFunc(p.own.Networks, func(other state.Entity) bool { // that key would not follow the rename
+			return other.Members[p.own.MemberID].Config["parent"] == own.Name
+		})
+		if isRunning && !overlaps && !isParent && len(changedSubnets(&own, theirs)) > 0 {
+			p.renameAndList(r, p.freeBridgeName(r))
+		}
+	}
+}
+
+// freeBridgeName numbers the name of a bridge, so that incusbr0 becomes incusbr1. The member's name would not fit as a suffix.
+func (p *planner) freeBridgeName(r ref) string {
+	const maxName = 15
+	projects := append(values(p.cluster.Projects()), p.own.Projects...) // one that lists the name would gain access
+	stem := strings.TrimRight(r.name, "0123456789")
+	for n := 1; ; n++ {
+		number := fmt.Sprintf("%0*d", max(1, 2-len(stem)), n) // a name has at least two characters
+		name := strings.ToValidUTF8(stem[:min(len(stem), maxName-len(number))], "") + number
+		next := ref{r.kind, r.project, name}
+		_, isTheirs := p.cluster.Network(r.project, name)
+		_, isClaimed := p.claimed[next]
+		isListed := slices.ContainsFunc(projects, func(project state.Project) bool { return listsNetwork(&project, name) })
+		if !isTheirs && !isClaimed && !p.exists[next] && !isListed && !slices.Contains(p.own.Interfaces, name) {
+			return name
+		}
+	}
+}
 
 func (p *planner) planNetworks() {
 	for _, own := range p.own.Networks {
@@ -42,6 +81,7 @@ func (p *planner) importNetwork(r ref, own *state.Entity, needs []string) {
 		return
 	}
 	p.checkUsable(own)
+	p.checkExported(r, own)
 	if slices.Contains(p.own.Interfaces, own.Name) {
 		p.conflict(r, api.Errorf(api.Conflict, "this server has an interface %q", own.Name).WithHint("%s", r.renameHint("NAME")))
 	}
@@ -65,7 +105,7 @@ func (p *planner) importNetwork(r ref, own *state.Entity, needs []string) {
 		p.describe(r, "is created on all members")
 		return
 	}
-	p.describe(r, "keeps its subnet, and is created on all members as %q%s", own.Name, p.restartUsers(r, ""))
+	p.describe(r, "keeps its subnet, and is created on all members as %q%s", own.Name, p.restartUsers(r, needsReplugging, ""))
 }
 
 // overlap returns a subnet of the bridge a that has addresses in common with the bridge b.
@@ -121,9 +161,9 @@ func (p *planner) mergeNetwork(r ref, own, theirs *state.Entity) {
 		effect += ", with the cluster's values of " + enumerate(others)
 	}
 	if len(subnets) > 0 {
-		effect += p.restartUsers(r, ", with new addresses")
+		effect += p.restartUsers(r, func(map[string]string) bool { return true }, ", with new addresses")
 	} else if theirs.Name != r.name && network.TraitsOf(own.Type).OwnsBridge {
-		effect += p.restartUsers(r, "")
+		effect += p.restartUsers(r, needsReplugging, "")
 	}
 	p.describe(r, "%s", effect)
 }
@@ -201,11 +241,26 @@ func isGivenUp(address netip.Addr, own, theirs *state.Entity) bool {
 	})
 }
 
-// restartUsers restarts the running instances on a network, and returns the end of the network's line in the plan.
-func (p *planner) restartUsers(r ref, outcome string) string {
+// usersOf returns the instance of each NIC on a network.
+func (p *planner) usersOf(r ref) (users []*state.Instance) {
+	p.eachDevice(func(i *state.Instance, _ string, device map[string]string) {
+		if on, _ := p.networkOf(i.Project, device); on == r {
+			users = append(users, i)
+		}
+	})
+	return users
+}
+
+// needsReplugging reports whether a NIC cannot follow a rename of its bridge, because it is of another type, such as macvlan.
+func needsReplugging(device map[string]string) bool {
+	return device["network"] == "" && device["nictype"] != "bridged"
+}
+
+// restartUsers restarts the running instances with an affected NIC on a network, and returns the end of its line in the plan.
+func (p *planner) restartUsers(r ref, isAffected func(device map[string]string) bool, outcome string) string {
 	var users []string
 	p.eachDevice(func(i *state.Instance, _ string, device map[string]string) {
-		if on, _ := p.networkOf(i.Project, device); on != r {
+		if on, _ := p.networkOf(i.Project, device); on != r || !isAffected(device) {
 			return
 		}
 		p.restarts[i.ID] = true

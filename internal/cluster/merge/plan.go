@@ -88,9 +88,9 @@ func NewPlan(own *Inventory, cluster *state.View, req Request) *Plan {
 		return p.plan
 	}
 	for _, phase := range []func(){
-		p.readRenames, p.checkDistinct, p.nameProjects, p.planPools, p.nameAddressSets, p.nameACLs,
+		p.readRenames, p.checkDistinct, p.nameProjects, p.planPools, p.nameNetworks, p.nameAddressSets, p.nameACLs,
 		p.importProjects, p.importAddressSets, p.importACLs, p.planNetworks, p.importVolumes, p.importProfiles, p.importImages,
-		p.importInstances, p.importForwards,
+		p.importInstances, p.importForwards, p.checkClusterBridges,
 	} {
 		phase()
 	}

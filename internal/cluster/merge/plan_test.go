@@ -1,11 +1,14 @@
 package merge
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
+	"incusd/internal/host/network"
 	"incusd/internal/state"
 )
 
@@ -85,8 +88,39 @@ func TestPlanFollowsTheRules(t *testing.T) {
 			},
 			conflicts: 1, want: []string{`10.3.7.0/24 overlaps with the cluster's network "theirs"`},
 		},
-		"another subnet needs allow_restart": {
+		"another subnet with running instances gets a free name": {
+			prepare: func(cluster, server *world) {
+				otherSubnet(cluster, server)
+				cluster.bridge("br2", config{"ipv4.address": "10.4.0.1/24"})
+				cluster.project("wiki", config{"features.profiles": "true", "restricted": "true", networksKey: "br3"})
+				server.instance(runningOn("br1"))
+			},
+			want: []string{`network br1: keeps its subnet, and is created on all members as "br4"`},
+		},
+		"a namesake that is an overlay, with the longest name": {
+			prepare: func(cluster, server *world) {
+				cluster.bridge("fifteen-letters", config{"ipv4.address": "10.2.0.1/24", "bridge.mode": "overlay"})
+				server.bridge("fifteen-letters", config{"ipv4.address": "10.3.0.1/24"})
+				server.instance(runningOn("fifteen-letters"))
+			},
+			req: Request{Suggest: true}, want: []string{`created on all members as "fifteen-letter1"`},
+		},
+		"allow_restart merges another subnet": {
+			prepare: func(cluster, server *world) { otherSubnet(cluster, server); server.instance(runningOn("br1")) },
+			req:     Request{AllowRestart: true}, restarts: 1, want: []string{"takes the cluster's subnet 10.2.0.0/24; web restarts"},
+		},
+		"a macvlan NIC cannot follow a rename": {
+			prepare: func(cluster, server *world) {
+				otherSubnet(cluster, server)
+				server.instance(state.Instance{Name: "web", Running: true, Devices: devices{
+					"eth0": {"type": "nic", "nictype": "macvlan", "parent": "br1"},
+				}})
+			},
+			conflicts: 1, restarts: 1, want: []string{`as "br2"; web restarts`},
+		},
+		"a requested merge of another subnet needs allow_restart": {
 			prepare:   func(cluster, server *world) { otherSubnet(cluster, server); server.instance(runningOn("br1")) },
+			req:       Request{Rename: rename("network", "br1", "br1")},
 			conflicts: 1, restarts: 1, want: []string{"takes the cluster's subnet 10.2.0.0/24; web restarts", "allow_restart: true"},
 		},
 		"another subnet with stopped instances": {
@@ -98,8 +132,8 @@ func TestPlanFollowsTheRules(t *testing.T) {
 		},
 		"a renamed bridge keeps its subnet": {
 			prepare: func(cluster, server *world) { otherSubnet(cluster, server); server.instance(runningOn("br1")) },
-			req:     Request{Rename: rename("network", "br1", "old"), AllowRestart: true}, restarts: 1,
-			want: []string{`keeps its subnet, and is created on all members as "old"`},
+			req:     Request{Rename: rename("network", "br1", "old")},
+			want:    []string{`keeps its subnet, and is created on all members as "old"`},
 		},
 		"addresses outside the cluster's subnet": {
 			prepare: func(cluster, server *world) {
@@ -342,6 +376,57 @@ func TestPlanFollowsTheRules(t *testing.T) {
 			}
 			merged(t, cluster, plan)
 		})
+	}
+}
+
+func TestBridgeCapturesNoSubnetOfTheOtherSide(t *testing.T) {
+	for name, c := range map[string]struct {
+		keys   config
+		unused bool
+		want   string
+	}{
+		"NAT":            {keys: config{}},
+		"routed":         {keys: config{"ipv4.nat": "false"}, want: "may route 10.66.0.0/24"},
+		"routed IPv6":    {keys: config{"ipv6.address": "2001:db8::1/64", "ipv6.nat": "false"}, want: "may route 2001:db8::/64"},
+		"further routes": {keys: config{"ipv4.routes": "198.51.100.0/28"}, want: "may route 198.51.100.0/28"},
+		"unused":         {keys: config{"ipv4.nat": "false"}, unused: true},
+		"not forwarded":  {keys: config{"ipv4.nat": "false", "ipv4.routing": "false"}},
+		"overlay":        {keys: config{"ipv4.nat": "false", "bridge.mode": "overlay"}},
+	} {
+		for _, side := range []string{"server", "cluster", "both"} {
+			cluster, server := newPair(t)
+			server.instance(state.Instance{Name: "app"})
+			for _, w := range map[string][]*world{"server": {server}, "cluster": {cluster}, "both": {server, cluster}}[side] {
+				w.bridge("srvbr0", collect.Merge(config{"ipv4.address": "10.66.0.1/24"}, c.keys))
+				if !c.unused {
+					w.instance(state.Instance{Name: "db-" + w.member, Devices: devices{"eth0": nicOn("srvbr0")}})
+				}
+			}
+			plan := planFor(server.inventory(), cluster, Request{})
+			got, isRefused := summary(plan), c.want != "" && side != "both"
+			hasRemedy := strings.Contains(got, c.want) && strings.Contains(got, "srvbr0 bridge.mode=overlay")
+			if isRefused != (len(plan.Conflicts) > 0) || isRefused && !hasRemedy {
+				t.Errorf("%s on %s:\n%s", name, side, got)
+			}
+		}
+	}
+}
+
+func TestBridgeOfTheClusterCapturesNoRouteOfTheServer(t *testing.T) {
+	for route, isCaptured := range map[string]bool{
+		"10.2.0.0/24 eth0": true, "10.2.0.0/15 vpn0": true, "10.2.0.7/32 eth0": false,
+		"10.3.0.0/24 br1": false, "10.1.0.0/16 eth0": false,
+	} {
+		cluster, server := newPair(t)
+		otherSubnet(cluster, server)
+		server.instance(runningOn("br1"))
+		own := server.inventory()
+		to, link, _ := strings.Cut(route, " ")
+		own.Routes = []network.Route{{To: netip.MustParsePrefix(to), Link: link}}
+		got := summary(planFor(own, cluster, Request{}))
+		if strings.Contains(got, "would take over this server's route to "+to) != isCaptured {
+			t.Errorf("%s:\n%s", route, got)
+		}
 	}
 }
 

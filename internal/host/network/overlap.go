@@ -174,6 +174,52 @@ func (r routing) captures(n Network, c claim, p Peer) bool {
 	return true
 }
 
+// A Route is a route of a host's main table to a particular destination.
+type Route struct {
+	To   netip.Prefix `json:"to"`
+	Link string       `json:"link"`
+}
+
+func (r Route) String() string { return fmt.Sprintf("%s through the interface %+q", r.To, r.Link) }
+
+// Routes returns this host's routes. It omits default routes, also those that a VPN has split, and rejecting ones.
+func Routes() (all []Route, err error) {
+	const shortestPrefix = 7 // fc00::/7
+	r, err := readRouting(nil)
+	for _, route := range r.routes {
+		if route.to.Bits() >= shortestPrefix && route.link != "lo" {
+			all = append(all, Route{route.to, route.link})
+		}
+	}
+	return all, explain(err)
+}
+
+// CapturedRoute returns a route, other than those of before, that would lose traffic to a subnet which next adds.
+func CapturedRoute(before, next Network, routes []Route) (Route, bool) {
+	for _, c := range addedClaims(before, next) {
+		for _, route := range routes {
+			if route.To.Bits() <= c.subnet.Bits() && route.To.Overlaps(c.subnet) && !isLinkOf(route.Link, before) {
+				return route, true
+			}
+		}
+	}
+	return Route{}, false
+}
+
+// ExposedSubnet returns a subnet that next adds, and that works only if the LAN routes it to one host: the host forwards it without
+// NAT. family is ipv4 or ipv6. The subnet is zero if there is none, as on an overlay, which every member reaches by itself.
+func ExposedSubnet(before, next Network) (subnet netip.Prefix, family string) {
+	config := normalized(next).Config
+	for _, c := range addedClaims(before, next) {
+		family, _, _ = strings.Cut(c.key, ".")
+		isTranslated := c.address.IsValid() && config[family+".nat"] == "true"
+		if !isOverlay(next) && !isTranslated && config[family+".routing"] != "false" {
+			return c.subnet, family
+		}
+	}
+	return netip.Prefix{}, ""
+}
+
 // overlaps describes the subnets of other interfaces that overlap a claim.
 func (r routing) overlaps(n Network, c claim) (all []string) {
 	for _, a := range r.addresses {
