@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/config/support"
+	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/host/network"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
@@ -129,6 +131,11 @@ func (s *Server) networksPost(c *call, post api.NetworksPost) (reply, error) {
 	}
 	s.warnAboutNetworkACLs(c, project, post.Name, nil, post.Config)
 	err = s.cfg.Entities.CreateNetwork(c.Context(), project, post, s.targetOf(c), c.caller.requestor())
+	if err == nil && post.Config["bridge.mode"] == "overlay" {
+		for _, b := range hostcheck.BlockedOverlays(c.Context(), s.cfg.Store.Local().View, s.cfg.Store.ID(), true) {
+			support.Warn(c.Context(), []string{b.Cause + "; " + b.Remedy})
+		}
+	}
 	return created(api.InProject(resource("networks", post.Name), project)), err
 }
 

@@ -92,7 +92,8 @@ func evidenceOf(view *raftstore.View, now time.Time, own string, seen map[string
 	}
 	for _, u := range entities.AllUnfinished(view) {
 		e.Entities = append(e.Entities, findings.Entity{
-			ID: u.ID, Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason, Failed: u.Failed,
+			ID: u.ID, Kind: entityWords[u.Kind], Name: u.Name, Member: u.Member.Name, Errored: u.Errored, Reason: u.Reason,
+			Failed: u.Failed, Retries: u.Retries,
 		})
 	}
 	return e

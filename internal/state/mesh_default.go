@@ -181,7 +181,8 @@ func (v *View) CheckLinked(member, project string, devices map[string]map[string
 	return nil
 }
 
-// checkLinked rejects a request that puts a NIC onto an overlay at a pending member. What a server has brought along may stay.
+// checkLinked rejects a request that puts a NIC onto an overlay at a pending member, or at one that lacks the overlay. What a server
+// has brought along may stay.
 func (a *allocator) checkLinked(n *overlayNIC) {
 	isRequest := slices.Contains([]string{KindInstanceCreate, KindInstanceUpdate, KindProfileUpdate, KindEntityUpdate}, a.tx.cmd.Kind)
 	if !isRequest || a.tx.recovers || n.old.NetworkID != "" {
@@ -189,5 +190,8 @@ func (a *allocator) checkLinked(n *overlayNIC) {
 	}
 	if err := a.tx.view().CheckLinked(n.instance.MemberID, n.instance.Project, map[string]map[string]string{"": n.device}); err != nil {
 		a.conflicts = append(a.conflicts, api.AsError(err))
+	} else if part := n.network.Members[n.instance.MemberID]; a.tx.has(FeatureDefaultMesh) && part.Status == EntityUnavailable {
+		a.conflicts = append(a.conflicts, api.Errorf(api.Unavailable, "Network %q is unavailable on member %q: %s",
+			n.network.Name, a.tx.view().MemberName(n.instance.MemberID), part.Reason).WithHint("fix that, or choose another member"))
 	}
 }

@@ -38,7 +38,7 @@ func (g *guest) booted(name string) string {
 func TestSmoke(t *testing.T) {
 	g := newGuest(t, "server1")
 	g.serveImages()
-	g.sh("modprobe -a nft_chain_nat nft_masq") // on a busy host, emulation unpacks them for longer than one call of nft may take
+	g.sh("modprobe -a nft_chain_nat nft_masq vxlan wireguard") // on a busy host, emulation unpacks them for longer than a call may take
 	g.bootstrap()
 	g.sh("incus launch images:debian/13 web -c limits.cpu=1 -c limits.memory=256MiB -c limits.processes=200")
 	g.booted("web")

@@ -8,8 +8,10 @@ import (
 	"incusd/api"
 	"incusd/internal/cluster/join"
 	"incusd/internal/config"
+	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
@@ -29,7 +31,21 @@ func (l *Lifecycle) Join(ctx context.Context, req api.ClusterPut, requestor *api
 	if err != nil && !errors.Is(err, api.JoinRunning) {
 		l.resumeJoin()
 	}
+	if err == nil {
+		l.warnOfNetworks(ctx)
+	}
 	return err
+}
+
+// warnOfNetworks tells the requestor of a join what this host lacks for the cluster's networks.
+func (l *Lifecycle) warnOfNetworks(ctx context.Context) {
+	problems := l.cfg.Builder.MissingNetworks(ctx)
+	for _, b := range hostcheck.BlockedOverlays(ctx, l.current.Local().View, l.current.ID(), true) {
+		problems = append(problems, b.Cause+"; "+b.Remedy)
+	}
+	for _, problem := range problems {
+		operations.FromContext(ctx).Notify(api.OperationWarning, problem)
+	}
 }
 
 // FinishJoin is merge.Importer.Finish.

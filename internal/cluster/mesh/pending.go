@@ -8,6 +8,7 @@ import (
 	"incusd/api"
 	"incusd/internal/base/collect"
 	"incusd/internal/base/wait"
+	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/state"
 )
 
@@ -25,7 +26,7 @@ type block struct {
 }
 
 // confirmLinks ends the wait of this member if it is pending, its links carry the overlays' largest packets, and its
-// firewall passes those.
+// firewall passes those, and the traffic within the overlays.
 func (s *Service) confirmLinks(ctx context.Context, view *state.View) {
 	self, isMember := view.Member(s.cfg.Store.ID())
 	l, _, mtu := s.current()
@@ -46,7 +47,11 @@ func (s *Service) confirmLinks(ctx context.Context, view *state.View) {
 	if last := s.block.Load(); last != nil && time.Since(last.found) < firewallRetry {
 		return
 	}
-	if obstacles := blockedTunnels(ctx, view, l); len(obstacles) > 0 && !self.Witness {
+	obstacles := blockedTunnels(ctx, view, l)
+	for _, b := range hostcheck.BlockedOverlays(ctx, view, self.ID, false) { // a limit on outbound traffic may be intended
+		obstacles = append(obstacles, *api.Errorf(api.AddressUnreach, "%s", b.Cause).WithHint("%s", b.Remedy))
+	}
+	if len(obstacles) > 0 && !self.Witness {
 		s.block.Store(&block{obstacles[0], time.Now()})
 		return
 	}

@@ -16,9 +16,12 @@ func (d *diagnosis) entities() {
 			d.poolFailed(e, e.Member)
 		case e.Errored:
 			reason := cmp.Or(e.Reason, "no reason was reported")
+			next := fmt.Sprintf("fix the cause on %s, then run the command that created, changed or deleted %s again", e.Member, e.Name)
+			if e.Retries {
+				next = fmt.Sprintf("fix the cause on %s, which retries by itself", e.Member)
+			}
 			d.addAbout(e.ID, api.SeverityError, EntityErrored, []string{e.Member},
-				fmt.Sprintf("%s failed to reconcile the %s %s: %s", e.Member, e.Kind, e.Name, reason),
-				fmt.Sprintf("fix the cause on %s, then run the command that created, changed or deleted %s again", e.Member, e.Name))
+				fmt.Sprintf("%s failed to reconcile the %s %s: %s", e.Member, e.Kind, e.Name, reason), next)
 		case ok && !d.alive(m):
 			d.add(api.SeverityNotice, EntityPending, []string{e.Member},
 				fmt.Sprintf("%s is unreachable, and has not reconciled the %s %s yet", e.Member, e.Kind, e.Name),

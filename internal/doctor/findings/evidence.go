@@ -135,6 +135,8 @@ type Entity struct {
 	Reason  string
 	// Failed is true if the entity is a pool whose disk has failed.
 	Failed bool
+	// Retries is true if the member needs no request to try again.
+	Retries bool
 }
 
 // Checked lists what Diagnose checks.

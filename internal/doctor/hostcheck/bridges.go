@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"net/netip"
+	"os"
 	"slices"
 
 	"incusd/api"
@@ -46,6 +47,27 @@ func (c *Checker) checkBridges(ctx context.Context, view *state.View, member str
 		problems = append(problems, p)
 	}
 	return problems
+}
+
+// BlockedOverlays returns what the firewall of this host, which is that of member, drops of the traffic within the overlays and, with
+// outbound, of their traffic to other networks. It returns nothing if the firewall cannot be read, which the doctor reports.
+func BlockedOverlays(ctx context.Context, view *state.View, member string, outbound bool) []firewall.Block {
+	// Docker sets this, and the forward chains then see the traffic within every bridge. It is missing without br_netfilter.
+	filtersBridges, _ := os.ReadFile("/proc/sys/net/bridge/bridge-nf-call-iptables")
+	var bridges []firewall.Bridge
+	for _, e := range view.Entities(state.EntityNetwork) {
+		if !e.IsOverlay() || e.Members[member].Status != state.EntityCreated {
+			continue
+		}
+		bridge := bridgeOf(e)
+		bridge.Filtered = string(filtersBridges) == "1\n"
+		for i, subnet := range bridge.Subnets {
+			bridge.Subnets[i].Routed = subnet.Routed && outbound
+		}
+		bridges = append(bridges, bridge)
+	}
+	blocks, _ := new(firewall.Checker).Check(ctx, bridges)
+	return blocks
 }
 
 func bridgeOf(e *state.Entity) firewall.Bridge {

@@ -111,8 +111,14 @@ func (bridgeDriver) checkServices(ctx context.Context, m *Manager, before, n Net
 		return nil
 	}
 	args, err := m.serverArgs(n)
-	if err != nil || args == nil || !hasDNSMasq() {
+	switch {
+	case err != nil || args == nil:
 		return err
+	case !hasDNSMasq() && isOverlay(n) && before.ID == "": // a container that moves here would lose its address
+		return api.Errorf(api.DriverUnavailable, "The DHCP and DNS of an overlay require dnsmasq, which is not installed").
+			WithHint("install the dnsmasq-base package")
+	case !hasDNSMasq():
+		return nil
 	}
 	key, err := m.serverKey(n)
 	if last, known := m.accepted.Load(n.ID); err != nil || known && last == key {

@@ -181,8 +181,11 @@ func (m *Manager) checkOverlay(before, next Network) error {
 	}
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = m.draftName(next)
-	if err := netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs}); errors.Is(err, syscall.EOPNOTSUPP) {
+	switch err := netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs}); {
+	case errors.Is(err, syscall.EOPNOTSUPP):
 		return api.Errorf(api.DriverUnavailable, "The kernel does not support VXLAN").WithHint("install or load the module vxlan")
+	case errors.Is(err, syscall.EPERM):
+		return fmt.Errorf("create a VXLAN interface: %w", err)
 	}
 	if err := m.removeDraft(next); err != nil {
 		return err

@@ -2,6 +2,7 @@ package entities
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -116,6 +117,27 @@ func (b *Builder) Abandon(ctx context.Context, replicaID string) error {
 func (b *Builder) JoinEnded() {
 	b.joining.Store(nil)
 	b.applier.Kick()
+}
+
+// MissingNetworks describes the networks that this new member cannot use. It first waits, for cleanupTimeout at most, until the
+// applier has attempted those that had to wait for the removal of the server's own.
+func (b *Builder) MissingNetworks(ctx context.Context) (problems []string) {
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+	defer cancel()
+	store := b.applier.env.Store
+	isUntried := func(e *state.Entity) bool {
+		part := e.Members[store.ID()]
+		return part.Status == state.EntityPending && isLeftByJoin(e, part)
+	}
+	for slices.ContainsFunc(store.Local().Entities(state.EntityNetwork), isUntried) && wait.Sleep(ctx, 20*time.Millisecond) {
+	}
+	for _, e := range store.Local().Entities(state.EntityNetwork) {
+		if part := e.Members[store.ID()]; part.Status == state.EntityUnavailable {
+			problems = append(problems, fmt.Sprintf("Network %q is unavailable on this member, which gets no container on it: %s. "+
+				"The network starts by itself when that is fixed", e.Name, part.Reason))
+		}
+	}
+	return problems
 }
 
 // DatabaseSwapped must be called when another database is in use.

@@ -84,6 +84,9 @@ func (m *Machine) checkJoining(ctx context.Context, existing []localstore.Resour
 	if j.needsAny(held) || conflicts(existing, j.goal) {
 		return nil // the rest can only be checked when those are there, or this one is gone
 	}
+	if j.mayWait() {
+		return nil
+	}
 	return m.check(ctx, j.goal)
 }
 
@@ -114,6 +117,13 @@ func (j joining) record() localstore.Resource { return j.goal.record() }
 func (j joining) kept() (own string, ok bool) {
 	found, ok := collect.Find(j.opt.Kept, func(k api.JoinKept) bool { return k.ID == j.goal.ID })
 	return found.OwnID, ok
+}
+
+// mayWait reports whether the server joins even if its host cannot create the entity, and retries as a member. That holds for
+// overlays, as it does for their links in the mesh, unless the server gives keys of its own, which may be the cause.
+func (j joining) mayWait() bool {
+	e := state.Entity{Kind: j.goal.Kind, Type: j.goal.Type, Config: j.goal.Config}
+	return e.IsOverlay() && len(j.own) == 0
 }
 
 func (j joining) queue() string { return j.driver.queue(j.goal.Pool, j.goal.Name) }
@@ -162,7 +172,8 @@ func conflicts(existing []localstore.Resource, g goal) bool {
 
 // CreateForJoin creates a cluster's pools and networks on this host, and returns this server's part of each, by ID.
 // They are recorded under owner, the ID of the database that the join fills. An entity that conflicts with an existing
-// resource is skipped; the applier creates it after the join. On failure, CreateForJoin rolls back.
+// resource is skipped, as is an overlay that the host cannot have; the applier creates them after the join. On failure,
+// CreateForJoin rolls back.
 func (m *Machine) CreateForJoin(ctx context.Context, owner string, view *raftstore.View, opt JoinOptions) (map[string]state.EntityMember, error) {
 	parts, err := m.createAllForJoin(ctx, owner, view, opt)
 	if err != nil {
@@ -218,11 +229,23 @@ func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Resou
 	case j.reused != nil:
 		return m.reuse(j)
 	case conflicts(existing, j.goal):
-		return state.EntityMember{Config: ownKeys(j.row, j.goal.Config), Status: state.EntityPending, Mark: j.goal.Mark}, nil
+		own := ownKeys(j.row, j.goal.Config)
+		return state.EntityMember{Config: own, Status: state.EntityPending, Mark: j.goal.Mark, NotCreated: j.mayWait()}, nil
 	}
 	n, err := m.create(ctx, j.goal)
+	if err != nil && ctx.Err() == nil && j.mayWait() {
+		return state.EntityMember{Status: state.EntityUnavailable, Reason: reasonOf(err), Revision: j.row.Revision}, nil
+	}
 	if err == nil && n.Mark != j.goal.Mark {
 		err = api.Errorf(api.Unavailable, "its disk has disappeared during the join").WithHint("mount the disk, and join again")
 	}
 	return state.EntityMember{Config: ownKeys(j.row, n.Config), Status: state.EntityCreated, Revision: j.row.Revision, Mark: n.Mark}, err
+}
+
+// isLeftByJoin reports whether a member's part of an entity that it has not created is that of a network for which it may wait; see
+// mayWait. The part is pending until the first attempt, and then unavailable. From then on it is not marked as NotCreated, which
+// would prevent changes of the network: another subnet may be the remedy.
+func isLeftByJoin(row *state.Entity, part state.EntityMember) bool {
+	isUntried := part.Status == state.EntityPending && part.NotCreated
+	return row.Kind == state.EntityNetwork && (isUntried || part.Status == state.EntityUnavailable)
 }

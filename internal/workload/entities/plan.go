@@ -106,6 +106,8 @@ func decide(t entityState) (verb, bool) {
 		return doStart, record.Done && !t.usable
 	case settled && part.Status == state.EntityUnavailable && part.NotCreated && !record.Done:
 		return doCreate, true // the disk of a former member was not there
+	case !record.Done && isLeftByJoin(row, part):
+		return doCreate, true
 	case settled && part.NotCreated && record.Done:
 		return doReport, true
 	case settled && part.Status == state.EntityUnavailable && record.Done && record.Revision < row.Revision:

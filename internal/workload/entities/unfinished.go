@@ -19,6 +19,8 @@ type Unfinished struct {
 	Reason  string
 	// Failed is true if the entity is a pool whose disk has failed.
 	Failed bool
+	// Retries is true if the entity is a network that the member creates or starts as soon as it can.
+	Retries bool
 }
 
 // AllUnfinished lists all of them by kind and name, each with its members in the order in which they joined. It leaves
@@ -46,6 +48,7 @@ func unfinishedOf(view *raftstore.View, e *state.Entity) []Unfinished {
 		case status == api.EntityErrored, status == api.EntityUnavailable, status == api.EntityCreated && part.Reason != "":
 			out = append(out, Unfinished{
 				ID: e.ID, Kind: e.Kind, Name: e.Name, Member: m, Errored: true, Reason: part.Reason, Failed: part.Failed,
+				Retries: isLeftByJoin(e, part),
 			})
 		case status == api.EntityPending:
 			out = append(out, Unfinished{ID: e.ID, Kind: e.Kind, Name: e.Name, Member: m})

@@ -209,18 +209,19 @@ func (a *Applier) settle(ctx context.Context, s step, made localstore.Resource, 
 	return a.failed(s, err)
 }
 
-// failed returns the outcome of a failed creation or change. If the cause is a missing disk, the other members keep the
-// change, and this member retries automatically.
+// failed returns the outcome of a failed creation or change. If the cause is a missing disk, or the member has joined
+// without the network, the other members keep the change, and this member retries automatically.
 func (a *Applier) failed(s step, why error) outcome {
 	report := state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(why)}
-	waits := s.do == doChange && errors.Is(why, api.Unavailable) || s.do == doCreate && s.part.Mark != ""
+	leftByJoin := s.do == doCreate && isLeftByJoin(s.row, s.part)
+	waits := leftByJoin || s.do == doChange && errors.Is(why, api.Unavailable) || s.do == doCreate && s.part.Mark != ""
 	if waits && !s.row.AwaitsMember(s.goal.Member) {
 		report.Status = state.EntityUnavailable
 		if s.part.Status == report.Status && s.part.Reason == report.Reason && s.part.Revision == s.row.Revision {
 			return outcome{again: true} // the row says so already
 		}
 	}
-	if _, recorded := a.machine.record(s.row.ID); !recorded {
+	if _, recorded := a.machine.record(s.row.ID); !recorded && !leftByJoin {
 		report.NotCreated = true
 	}
 	a.env.Log.Warn("cannot create entity", "kind", s.row.Kind, "name", s.row.Name, "err", why)

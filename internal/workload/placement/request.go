@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -56,7 +57,8 @@ func dependencies(view *state.View, req *Request) (all []dependency) {
 		if pool, ok := view.Pool(device["pool"]); ok {
 			all = append(all, dependency{"storage pool", pool})
 		}
-		if network, ok := view.Network(view.Owner(req.Project, state.ProjectFeatureNetworks), device["network"]); ok {
+		networkName := cmp.Or(device["network"], device["parent"])
+		if network, ok := view.Network(view.Owner(req.Project, state.ProjectFeatureNetworks), networkName); ok {
 			all = append(all, dependency{"network", network})
 		}
 	}

@@ -17,11 +17,10 @@ import (
 // LeaveHint is the next step for a member that should join another cluster.
 const LeaveHint = "to join another cluster, leave this one first: incus admin cluster disable"
 
-// The doctor's finding codes that commands warn of.
+// The doctor's finding codes for a member address that is unreachable, or will be.
 const (
 	findingAddressWrong     = "address_wrong"
 	findingAddressTemporary = "address_temporary"
-	findingFirewallBlocks   = "firewall_blocks"
 )
 
 // WarnAddresses warns about member addresses that other servers cannot reach, because a joining server could not
@@ -34,11 +33,6 @@ func WarnAddresses(ctx context.Context, a *cli.App, c *client.Client) {
 // that, because the daemon warns of its own address.
 func WarnTokenAddresses(ctx context.Context, a *cli.App, c *client.Client) {
 	warnOfFindings(ctx, a, c, findingAddressWrong, findingAddressTemporary)
-}
-
-// WarnFirewall warns if a host's firewall drops the traffic of containers.
-func WarnFirewall(ctx context.Context, a *cli.App, c *client.Client) {
-	warnOfFindings(ctx, a, c, findingFirewallBlocks)
 }
 
 func warnOfFindings(ctx context.Context, a *cli.App, c *client.Client, codes ...string) {

@@ -57,7 +57,8 @@ func Run(ctx context.Context, a *cli.App, c *client.Client, server *api.Server, 
 			return nil, err
 		}
 	}
-	p.PrintRequested, err = d.YesNo(ctx, `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `, false)
+	const question = `Would you like a YAML "incus admin init" preseed to be printed? (yes/no) [default=no]: `
+	p.PrintRequested, err = d.YesNo(ctx, question, false)
 	return p, err
 }
 

@@ -12,7 +12,6 @@ import (
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/cmd/incus/internal/clusterops"
 	"incusd/cmd/incus/internal/device"
 )
 
@@ -29,7 +28,8 @@ func (p *Preseed) ProposeOverlay(ctx context.Context, a *cli.App, c *client.Clie
 	}
 	name := FreeBridgeName(networks)
 	if IsLoopback(p.Config["cluster.https_address"]) {
-		a.Noticef("A cluster on a loopback address gets no network. To add one: incus network create %s && %s", name, AttachCommand(name))
+		a.Noticef("A cluster on a loopback address gets no network. To add one: incus network create %s && %s",
+			name, AttachCommand(name))
 		return nil, nil
 	}
 	overlay := api.NetworksPost{Name: name, Type: "bridge", NetworkPut: api.NetworkPut{Config: api.ConfigMap{"bridge.mode": "overlay"}}}
@@ -72,7 +72,6 @@ func tryNetwork(ctx context.Context, a *cli.App, c *client.Client, n Network, pr
 		err = (&applier{client: c}).applyProfile(ctx, profile)
 	}
 	if err == nil {
-		clusterops.WarnFirewall(ctx, a, c)
 		return true
 	}
 	cause := err.Error()

@@ -151,8 +151,8 @@ func run(ctx context.Context, a *cli.App, f initFlags) error {
 	return nil
 }
 
-// applyAndPrint applies p, and prints it if the user has asked for that. The preseed of a bootstrap is printed afterwards, even after a
-// failure, because only then is it known whether the host can have the proposed network.
+// applyAndPrint applies p, and prints it if the user has asked for that. The preseed of a bootstrap is printed afterwards, even
+// after a failure, because only then is it known whether the host can have the proposed network.
 func applyAndPrint(ctx context.Context, a *cli.App, c *client.Client, p *preseed.Preseed) error {
 	show := func() error {
 		if !p.PrintRequested {

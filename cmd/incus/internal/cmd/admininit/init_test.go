@@ -114,8 +114,8 @@ func TestDialogueBootstraps(t *testing.T) {
 		t.Error(diff)
 	}
 	s.WantRequests(t, "GET /1.0", tryAddress, "GET /1.0/profiles/default", "GET /1.0/networks?recursion=1",
-		"GET /1.0/cluster", "GET /1.0", "PATCH /1.0", "PUT /1.0/cluster", "GET /1.0/operations/9e871762", "GET /internal/cluster/doctor",
-		"POST /1.0/networks", "GET /1.0/profiles/default", "PUT /1.0/profiles/default", "GET /internal/cluster/doctor")
+		"GET /1.0/cluster", "GET /1.0", "PATCH /1.0", "PUT /1.0/cluster", "GET /1.0/operations/9e871762",
+		"GET /internal/cluster/doctor", "POST /1.0/networks", "GET /1.0/profiles/default", "PUT /1.0/profiles/default")
 	want := `{"config":{"cluster.https_address":"192.0.2.7:8443","core.https_address":"192.0.2.7:8443"}}`
 	if diff := cmp.Diff(want, s.Body(t, "PATCH /1.0")); diff != "" {
 		t.Error(diff)
