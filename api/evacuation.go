@@ -29,6 +29,8 @@ type ClusterEvacuationStep struct {
 	Obstacle string `json:"obstacle,omitempty" yaml:"obstacle,omitempty"`
 	// Unprotected is why a container with automatic failover would run without it after the evacuation.
 	Unprotected string `json:"unprotected,omitempty" yaml:"unprotected,omitempty"`
+	// Outage is why a running container would lose a part of its network on the target, with the remedy.
+	Outage string `json:"outage,omitempty" yaml:"outage,omitempty"`
 	// Excluded has the other members, except those that only have more instances.
 	Excluded []ClusterExclusion `json:"excluded,omitempty" yaml:"excluded,omitempty"`
 }

@@ -228,7 +228,8 @@ type RolloutHook struct {
 type MemberLoss struct {
 	Member      string `json:"member" yaml:"member"`
 	KeepsQuorum bool   `json:"keeps_quorum" yaml:"keeps_quorum"`
-	// FailOver has the running instances that another member would take over, and StayDown the others.
+	// FailOver has the running instances that another member would take over, with a reason if they would lose a part of their
+	// network there. StayDown has the others.
 	FailOver []RolloutInstance `json:"fail_over,omitempty" yaml:"fail_over,omitempty"`
 	StayDown []RolloutInstance `json:"stay_down,omitempty" yaml:"stay_down,omitempty"`
 	// NoRoom has the running instances that no other member could take. RoomUnknown is why that was not determined.

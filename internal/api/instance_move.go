@@ -3,11 +3,14 @@ package api
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
+	"incusd/internal/config/support"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
@@ -40,8 +43,32 @@ func (s *Server) instanceMove(c *call, view *raftstore.View, i *state.Instance, 
 	if err != nil {
 		return reply{}, err
 	}
+	support.Warn(c.Context(), networkWarnings(view.View, c.tenant(view.View), i, req.Member))
 	c.caller.record.HasSteps()
 	return s.runTransfer(c, "Migrating instance", task, i)
+}
+
+// networkWarnings says what an instance's network loses on the member with the ID target, which is "" if it stays. They name no other
+// instance, because that may be of another project.
+func networkWarnings(view *state.View, tenant *state.Tenant, i *state.Instance, target string) (warnings []string) {
+	if target == "" || target == i.MemberID {
+		return nil
+	}
+	bridges := view.OwnBridgesFor(tenant)
+	running := collect.Filter(view.InstancesOn(i.MemberID), func(other *state.Instance) bool {
+		return other.Running && other.ID != i.ID
+	})
+	for _, s := range bridges.Segments(append([]*state.Instance{i}, running...)) {
+		if s.Instances[0] == i {
+			warnings = append(warnings, fmt.Sprintf(
+				"the move separates %s from the other instances on bridge %q of %s; move them too, or %s",
+				i.Name, s.Bridge.Name, view.MemberName(i.MemberID), bridges.Conversion(s.Bridge)))
+		}
+	}
+	if tie := bridges.Tie(i, target); tie.Exists() {
+		warnings = append(warnings, fmt.Sprintf("the move breaks the network of %s: %s", i.Name, tie))
+	}
+	return warnings
 }
 
 // permitMove refuses the settings that a tenant's move gives an instance, also with the volumes of the member that it moves to.

@@ -24,9 +24,10 @@ func (s *Server) replicasGet(c *call, view *raftstore.View, scope projectScope) 
 		return api.InProject(resource("instances", r.Instance)+"/replica", r.Project)
 	}
 	var rows []api.Replica
+	bridges := view.OwnBridgesFor(c.tenant(view.View))
 	for _, r := range view.Replications() {
 		if i, _ := view.Instance(r.Instance); c.lists(scope, i.Project) {
-			rows = append(rows, s.showReplica(c, view, r))
+			rows = append(rows, s.showReplica(c, view, bridges, r))
 		}
 	}
 	for _, p := range view.Projects() {
@@ -50,8 +51,8 @@ func (c *call) lists(scope projectScope, project string) bool {
 	return project == scope.name && !scope.all || scope.all && c.caller.mayUse(project) == nil
 }
 
-func (s *Server) showReplica(c *call, view *raftstore.View, r *state.Replication) api.Replica {
-	shown := replication.Render(view, r, s.cfg.Now())
+func (s *Server) showReplica(c *call, view *raftstore.View, bridges *state.OwnBridges, r *state.Replication) api.Replica {
+	shown := replication.Render(view, bridges, r, s.cfg.Now())
 	shown.Failure, shown.FailoverReason = c.maskText(shown.Failure), c.maskText(shown.FailoverReason)
 	return shown
 }
@@ -83,7 +84,7 @@ func (s *Server) replicaGet(c *call, view *raftstore.View, i *state.Instance) (r
 	if err != nil {
 		return reply{}, err
 	}
-	return ok(view, s.showReplica(c, view, r)), nil
+	return ok(view, s.showReplica(c, view, view.OwnBridgesFor(c.tenant(view.View)), r)), nil
 }
 
 // replicaPost syncs, verifies or promotes the replica of an instance: POST /1.0/instances/NAME/replica.

@@ -58,12 +58,19 @@ func runningOn(view *state.View, m *state.Member) []*state.Instance {
 // predictLoss returns the effect of a member's failure on the quorum and on the containers.
 func predictLoss(view *state.View, m *state.Member, answers func(id string) bool, now time.Time) api.MemberLoss {
 	loss := api.MemberLoss{Member: m.Name, KeepsQuorum: view.HasQuorumWithout(m.ID, answers)}
+	outages := map[*state.Instance]string{}
+	for _, o := range outagesOn(view, view.OwnBridges(), m) {
+		for _, i := range o.instances {
+			outages[i] = cmp.Or(outages[i], o.Cause+"; "+o.Remedy)
+		}
+	}
 	for _, i := range runningOn(view, m) {
 		entry := api.RolloutInstance{Project: i.Project, Name: i.Name}
 		entry.Target, entry.Reason = predictTakeover(view, i, answers, now)
 		if entry.Target == "" {
 			loss.StayDown = append(loss.StayDown, entry)
 		} else {
+			entry.Reason = outages[i]
 			loss.FailOver = append(loss.FailOver, entry)
 		}
 	}

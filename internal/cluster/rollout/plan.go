@@ -207,6 +207,9 @@ func (p *planner) addStep(m *state.Member, turn *api.RolloutPlanMember, step api
 	case api.EvacuationMigrate, api.EvacuationWait:
 		entry.Target = step.Target
 		turn.Moves = append(turn.Moves, entry)
+		if step.Outage != "" {
+			p.plan.Outages = append(p.plan.Outages, fmt.Sprintf("%s on %s would lose its network: %s", entry, m.Name, step.Outage))
+		}
 	case api.EvacuationFail:
 		p.refuse(m, api.Errorf(api.Unavailable, "%s must move, and %s", entry, step.Reason).
 			WithHint("make room, or let it stop: incus config set %s cluster.evacuate=stop%s", i.Name, api.ProjectFlag(i.Project)))

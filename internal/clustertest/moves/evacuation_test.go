@@ -93,6 +93,9 @@ func (c *evacuationCluster) launch(name, target string, change ...func(*api.Inst
 	c.t.Helper()
 	post := fixture.EmptyInstance(name)
 	post.Config, post.Devices["eth0"] = api.ConfigMap{}, api.ConfigMap{"type": "nic", "network": "br0"}
+	if bridge, _ := c.m1.View().Network(api.DefaultProject, "br0"); !bridge.IsOverlay() { // otherwise all would move to one member
+		post.Devices["eth0"]["security.port_isolation"] = "true"
+	}
 	for _, f := range change {
 		f(&post)
 	}

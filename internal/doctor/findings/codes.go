@@ -56,6 +56,8 @@ const (
 	ReplicaDegraded   Code = "replica_degraded"
 	DivergedCopy      Code = "diverged_copy"
 	Unprotected       Code = "unprotected"
+	BridgeSplit       Code = "bridge_split"
+	TiedToHost        Code = "tied_to_host"
 	ForwardDead       Code = "forward_dead"
 	BackupFailing     Code = "backup_failing"
 	BackupRepository  Code = "backup_repository"
@@ -123,6 +125,6 @@ func Codes() []Code {
 		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
 		InstanceDown,
 		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed, ACLNamesMembers, HostNamesServed,
-		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, SiteHasQuorum, ElectionTimeout,
+		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, BridgeSplit, TiedToHost, SiteHasQuorum, ElectionTimeout,
 	}
 }

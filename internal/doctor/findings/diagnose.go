@@ -19,7 +19,7 @@ func Diagnose(e Evidence) []api.Finding {
 		d.disks, d.lag, d.certificates, d.voters, d.transitions, d.awaited, d.entities, d.noData, d.unknownData, d.replicas,
 		d.forwards, d.aclBypasses, d.hosts, d.backups, d.tenants, d.health, d.temporaryAddresses, d.rollout, d.reboots, d.placementGroups,
 		d.meshMembers, d.meshLinks, d.unencrypted,
-		d.memberRules, d.sites, d.elections, d.sharedVolumes, d.exposedKey, d.states,
+		d.memberRules, d.bridgeOutages, d.sites, d.elections, d.sharedVolumes, d.exposedKey, d.states,
 		d.writes, // last, because it refers to the causes that the others have found
 	} {
 		check()

@@ -1020,6 +1020,16 @@ var cases = []struct {
 		[]string{"notice reboot_required m1 m3"}, []string{"m1 and m3 need a reboot: a new kernel\nincus cluster reboot --if-needed"},
 	},
 	{
+		"a failover would break networks", 3,
+		func(e *Evidence) {
+			e.BridgeOutages = []BridgeOutage{
+				{Code: TiedToHost, Member: "m1", Cause: "a forward ties it", Remedy: "convert the bridge"},
+				{Code: BridgeSplit, Member: "m2", Cause: "others do not fail over", Remedy: "protect them", MayBeIntended: true},
+			}
+		},
+		[]string{"warning tied_to_host m1", "notice bridge_split m2"}, []string{"a forward ties it", "convert the bridge"},
+	},
+	{
 		"instances of a placement group share a member", 3,
 		func(e *Evidence) {
 			e.member("m1").Groups = map[PlacementGroup][]string{{"default", "db"}: {"db1"}, {"shop", "db"}: {"db3"}}

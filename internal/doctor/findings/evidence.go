@@ -38,6 +38,8 @@ type Evidence struct {
 	WithoutData []api.RecordWithoutData
 	// SharedVolumes has the custom volumes that several instances may write to.
 	SharedVolumes []SharedVolume
+	// BridgeOutages has the networks that a failover would break.
+	BridgeOutages []BridgeOutage
 	// Warnings has the open warnings. For replicas, it has the present problems, which the warnings follow with a delay.
 	Warnings []Warning
 	// Unscheduled has the instances and volumes that are neither backed up by a schedule nor excluded, once there is a repository.

@@ -17,6 +17,7 @@ func (s *samples) addReplicas(view *raftstore.View, now time.Time) {
 		diverged += one(p.Type == state.WarnDiverged)
 	}
 	s.gauge("incus_replica_diverged_copies", "Number of diverged copies that have been neither recovered nor discarded.", diverged)
+	bridges := view.OwnBridges()
 	for _, r := range view.Replications() {
 		i, _ := view.Instance(r.Instance)
 		labels := []string{"project", i.Project, "name", i.Name}
@@ -26,7 +27,8 @@ func (s *samples) addReplicas(view *raftstore.View, now time.Time) {
 		s.gauge("incus_replica_interval_seconds", "The instance's replication.interval, or its default.",
 			r.Interval.Seconds(), labels...)
 		s.gauge("incus_replica_degraded", "1 if an instance is not replicated as configured.", one(degraded[i.ID]), labels...)
-		if failover := replication.Render(view, r, now).Failover; failover != api.FailoverManual && failover != api.FailoverInactive {
+		failover := replication.Render(view, bridges, r, now).Failover
+		if failover != api.FailoverManual && failover != api.FailoverInactive {
 			s.gauge("incus_replica_protected", "1 if an instance with automatic failover would fail over.",
 				one(failover == api.FailoverProtected || failover == api.FailoverClaimed), labels...)
 		}

@@ -54,7 +54,7 @@ func TestInstanceThatNoMemberTakesIsStoppedAwaitedOrFailsTheEvacuation(t *testin
 		c := service.newChecks(view)
 		c.footprints["web"] = footprint{}
 		c.verdicts = map[candidateMove]moves.Verdict{{"web", "id-2"}: {Err: test.m2}, {"web", "id-3"}: {Err: test.m3}}
-		st := service.planDeparture(t.Context(), c, places.NewPlanner(view, s.web), s.web, "", test.tried)
+		st := service.planDeparture(t.Context(), c, places.NewPlanner(view, s.web), newConvoy(view, "id-1", ""), s.web, test.tried)
 		got := st.action
 		if st.target != nil {
 			got += " " + st.target.Name

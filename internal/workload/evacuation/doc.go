@@ -5,6 +5,9 @@
 // is recorded: each move is planned from the current rows, and a moved instance names its origin in the entry that changes its
 // owner. The containers that stay are stopped by their runners once the member is evacuated.
 //
+// Instances that share one of the member's own bridges go to one target if a member can take them all. A move that breaks a network
+// all the same is an outage, which the plan names.
+//
 // If a move fails, the others continue, and the member returns to service with the remaining containers running.
 //
 // The owners of replicated instances replace an evacuated holder by themselves. AwaitProtection only waits for that, and reports.

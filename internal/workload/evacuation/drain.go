@@ -45,6 +45,11 @@ func (a *attempt) isFinal() bool {
 	return a != nil && (len(a.targets) >= maxFailures || errors.Is(a.err, api.NotShutDown))
 }
 
+// hasFailed reports whether a move to a member has failed. a may be nil.
+func (a *attempt) hasFailed(m *state.Member) bool {
+	return a != nil && slices.Contains(a.targets, m.ID)
+}
+
 // A drain moves instances, off this member or back to it, until none can move any more.
 type drain struct {
 	*Service

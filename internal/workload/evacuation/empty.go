@@ -25,7 +25,7 @@ func HasData(view *state.View, member string) bool {
 // Empty prepares the removal of a member: it evacuates the member, and moves all its instances and custom volumes to other
 // members. If the member has any, it must be this one. Empty fails before any change if the removal would be refused, or if
 // something cannot move. It stops no container for good and deletes nothing, and a repeated call continues. The notes say
-// where the unattached volumes are.
+// which networks have broken, and where the unattached volumes are.
 func (s *Service) Empty(ctx context.Context, req Request) (notes []string, err error) {
 	release, err := s.emptying.Wait(ctx, "") // otherwise the moves of the first request would be obstacles to a repeated one
 	if err != nil {
@@ -51,6 +51,7 @@ func (s *Service) Empty(ctx context.Context, req Request) (notes []string, err e
 		return nil, api.AsError(err).WithHint("nothing was deleted; fix the cause and repeat the command, "+
 			"or move the other instances back: incus cluster restore %s", name)
 	}
+	notes = explainOutages(view.View, s.cfg.Store.Local().View, req.Member)
 	for _, e := range volumesOn(s.cfg.Store.Local().View, req.Member) {
 		target, err := s.moveVolume(ctx, e, req)
 		if ctx.Err() != nil {
@@ -75,7 +76,7 @@ func (s *Service) checkEmpty(ctx context.Context, view *state.View, member strin
 		return api.Errorf(api.Conflict, "Member %q has just received an instance or a volume", name).WithHint("repeat the command")
 	}
 	obstacles, targets := s.instanceObstacles(ctx, view, member)
-	obstacles = append(obstacles, replicaObstacles(view, member, targets)...)
+	obstacles = slices.Concat(obstacles, splitObstacles(view, member, targets), replicaObstacles(view, member, targets))
 	for _, e := range volumesOn(view, member) {
 		if slices.ContainsFunc(view.InstancesOn(member), func(i *state.Instance) bool { return view.Mounts(i, e) }) {
 			continue // it follows its instance

@@ -62,7 +62,7 @@ func (s *Service) Plan(ctx context.Context, view *state.View, member, mode strin
 		}
 		shown = append(shown, out)
 	}
-	return shown, nil
+	return addOutages(view, member, shown), nil
 }
 
 // PlanOn is Plan for any member, which it asks if that is necessary.
@@ -77,7 +77,7 @@ func (s *Service) PlanOn(ctx context.Context, view *state.View, m *state.Member,
 	if err != nil && !moves { // any member can evacuate it
 		return s.Plan(ctx, view, m.ID, mode)
 	}
-	return steps, err
+	return addOutages(view, m.ID, steps), err
 }
 
 // refuseOutage returns an error if steps stop a running instance although no user has asked for that.
@@ -103,8 +103,9 @@ func (s *Service) planDepartures(ctx context.Context, view *state.View, member, 
 	for round := 0; ; round++ {
 		checks.defers = round < maxBatchRounds
 		var steps []step
-		for _, i := range instancesOn(view, member) {
-			steps = append(steps, s.planDeparture(ctx, checks, planner, i, mode, nil))
+		v := newConvoy(view, member, mode)
+		for _, i := range v.inOrder(instancesOn(view, member)) {
+			steps = append(steps, s.planDeparture(ctx, checks, planner, v, i, nil))
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -134,16 +135,21 @@ func stopAll(view *state.View, member, mode string) (steps []step) {
 }
 
 // planDeparture returns the step for an instance of this member. tried is nil unless a move of it has failed.
-func (s *Service) planDeparture(ctx context.Context, c *checks, planner *placement.Planner, i *state.Instance, mode string, tried *attempt) step {
+func (s *Service) planDeparture(
+	ctx context.Context, c *checks, planner *placement.Planner, v *convoy, i *state.Instance, tried *attempt,
+) step {
 	view := c.view
-	a := actionOf(view, i, mode)
+	a := actionOf(view, i, v.mode)
 	switch {
 	case a.kind != api.EvacuationMigrate:
+		if v.groups[i.ID] != nil && i.Running {
+			a.reason += "; the instances that share its bridge run without it"
+		}
 		return step{instance: i, action: a.kind, requested: a.explicit, reason: a.reason}
 	case view.BusyWith(i) != "":
 		return waitFor(view, i)
 	}
-	st := s.place(ctx, c, planner, i, tried)
+	st := s.placeWithGroup(ctx, c, planner, v, i, tried)
 	if st.action == api.EvacuationStop && (a.explicit || tried != nil) {
 		st.action = api.EvacuationFail
 	}
@@ -151,10 +157,13 @@ func (s *Service) planDeparture(ctx context.Context, c *checks, planner *placeme
 }
 
 // place returns the step that moves an instance. If no member can take it, the step stops it, or waits if that may change.
-func (s *Service) place(ctx context.Context, c *checks, planner *placement.Planner, i *state.Instance, tried *attempt) step {
+// exclude is that of placement.Move.
+func (s *Service) place(
+	ctx context.Context, c *checks, planner *placement.Planner, i *state.Instance, tried *attempt, exclude func(*state.Member) string,
+) step {
 	view, isTransient, hint := c.view, false, ""
-	move := placement.Move{Instance: i, Verify: func(ctx context.Context, m *state.Member) (map[string]int64, error) {
-		if tried != nil && slices.Contains(tried.targets, m.ID) {
+	move := placement.Move{Instance: i, Exclude: exclude, Verify: func(ctx context.Context, m *state.Member) (map[string]int64, error) {
+		if tried.hasFailed(m) {
 			return nil, errors.New("the move to it has failed")
 		}
 		needed, err := c.verify(ctx, i, m)

@@ -1,6 +1,7 @@
 package evacuation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -85,7 +86,8 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	}
 	forbidsOutage := req.By == nil && view.RolloutForbidsOutage(req.Member)
 	if forbidsOutage && MovesOut(view.View, req.Member, req.Mode) { // before any container restarts in vain
-		if err := refuseOutage(s.planDepartures(ctx, view.View, req.Member, req.Mode)); err != nil {
+		steps := s.planDepartures(ctx, view.View, req.Member, req.Mode)
+		if err := cmp.Or(refuseOutage(steps), refuseNetworkOutage(view.View, req.Member, steps)); err != nil {
 			return nil, err
 		}
 	}
@@ -96,6 +98,11 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 		notes = explainStops(steps, req.Progress)
 		for _, note := range notes { // Incus's client misses the progress of a short operation
 			s.cfg.Log.Info("evacuation leaves instances on their member", "member", view.MemberName(req.Member), "reason", note)
+		}
+		for _, note := range explainOutages(view.View, s.cfg.Store.Local().View, req.Member) {
+			notes = append(notes, note)
+			req.Progress(note)
+			s.cfg.Log.Warn("evacuation has broken a network", "member", view.MemberName(req.Member), "reason", note)
 		}
 		kept, err := s.cfg.Members.Evacuate(ctx, req.Member, mode, req.By)
 		if kept != "" {
@@ -111,14 +118,15 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	if isMigration(req.Mode) {
 		mode = state.ModeMigrate
 	}
-	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, after: state.MaintenanceEvacuated, list: instancesOn}
-	planner := s.cfg.Placement.NewPlanner(view.View)
+	d := &drain{Service: s, req: req, during: state.MaintenanceEvacuating, after: state.MaintenanceEvacuated}
+	planner, v := s.cfg.Placement.NewPlanner(view.View), newConvoy(view.View, req.Member, mode)
+	d.list = func(view *state.View, member string) []*state.Instance { return v.inOrder(instancesOn(view, member)) }
 	d.plan = func(ctx context.Context, now situation, i *state.Instance) step {
 		planner.Update(now.view, now.moving, now.view.InstancesOn(req.Member)...)
-		return s.planDeparture(ctx, s.newChecks(now.view), planner, i, mode, now.tried)
+		return s.planDeparture(ctx, s.newChecks(now.view), planner, v, i, now.tried)
 	}
 	err = d.run(ctx, "", mode, func(left []step) error { return finish("", left) })
-	return notes, err
+	return notes, withReunion(err, s.cfg.Store.Local().View, instancesOn(view.View, req.Member), req.Member)
 }
 
 // Restore takes a member back into service. It blocks until the instances that were evacuated from it have moved back. The
@@ -131,12 +139,20 @@ func (s *Service) Restore(ctx context.Context, req Request) error {
 	if req.Member != s.cfg.Store.ID() || !MovesBack(view.View, req.Member, req.Mode) {
 		return s.cfg.Members.Restore(ctx, req.Member, req.By)
 	}
-	defer s.reportKills(ctx, view.LastAudit(), evacuatedFrom(view.View, req.Member))
-	d := &drain{Service: s, req: req, during: state.MaintenanceRestoring, list: evacuatedFrom}
+	returning, v := evacuatedFrom(view.View, req.Member), newConvoy(view.View, req.Member, req.Mode)
+	defer s.reportKills(ctx, view.LastAudit(), returning)
+	for _, warning := range explainNewcomers(view.View, req.Member) {
+		operations.FromContext(ctx).Notify(api.OperationWarning, warning)
+	}
+	d := &drain{Service: s, req: req, during: state.MaintenanceRestoring}
+	d.list = func(view *state.View, member string) []*state.Instance { return v.inOrder(evacuatedFrom(view, member)) }
 	d.plan = func(_ context.Context, now situation, i *state.Instance) step {
 		return planReturn(now.view, i, now.member)
 	}
-	return d.run(ctx, state.MaintenanceEvacuated, state.ModeMigrate, func([]step) error { return s.cfg.Members.Restore(ctx, req.Member, req.By) })
+	err = d.run(ctx, state.MaintenanceEvacuated, state.ModeMigrate, func([]step) error {
+		return s.cfg.Members.Restore(ctx, req.Member, req.By)
+	})
+	return withReunion(err, s.cfg.Store.Local().View, returning, req.Member)
 }
 
 // Run resumes this member's evacuation or restoration whenever a restart or a lost quorum has interrupted it, until ctx ends.

@@ -80,6 +80,19 @@ func (l *ledger) reserve(req *Request, member string) {
 	l.reserveUsage(req, member)
 }
 
+// release undoes reserve.
+func (l *ledger) release(req *Request, member string) {
+	load := l.loads[member]
+	if load == nil {
+		return
+	}
+	load.add(scopedName{req.Project, req.Group}, req.MemoryLimit, -1)
+	load.memory -= req.Memory
+	for pool, size := range req.Disk {
+		load.disk[pool] -= size
+	}
+}
+
 // reserveUsage adds only the memory and the pool space of an instance.
 func (l *ledger) reserveUsage(req *Request, member string) {
 	load := l.loads[member]

@@ -18,6 +18,8 @@ type Move struct {
 	// Memory and Disk, by pool, are the instance's usage in bytes, as far as it is known.
 	Memory int64
 	Disk   map[string]int64
+	// Exclude, unless nil, returns the caller's reason not to use a member, or "".
+	Exclude func(*state.Member) string
 	// Verify, unless nil, is called for the best member.
 	Verify Verifier
 }
@@ -88,6 +90,13 @@ func (p *Planner) Reset(leaving ...*state.Instance) {
 	}
 }
 
+// Forget takes back the decision that Place has just made for an instance.
+func (p *Planner) Forget(instance string) {
+	r := p.placed[instance]
+	delete(p.placed, instance)
+	p.ledger.release(r.request, r.member)
+}
+
 // Place chooses the target of a move. The same state gives the same decision. It blocks while it asks members for their
 // capacity, and fails if the project may not use the group.
 func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
@@ -105,6 +114,11 @@ func (p *Planner) Place(ctx context.Context, move Move) (Decision, error) {
 	}
 	maps.Copy(req.Disk, move.Disk)
 	sv := p.service.newSurvey(&req, measureTimeout+time.Second, p.capacities)
+	for _, m := range view.Members() {
+		if move.Exclude != nil && move.Exclude(m) != "" {
+			sv.excluded[m.ID] = move.Exclude(m)
+		}
+	}
 	sv.excluded[i.MemberID] = "current member"
 	verified := map[string]map[string]int64{} // the results of Verify, by member ID
 	for ctx.Err() == nil {

@@ -18,11 +18,11 @@ type assignment struct {
 }
 
 // isReviewDue reports whether a review would change the row, or ask a candidate.
-func (s *Service) isReviewDue(view *state.View, r *state.Replication, a assignment) bool {
+func (s *Service) isReviewDue(view *state.View, r *state.Replication, a assignment, g *grouping) bool {
 	if view.CheckNotMoving(r.Instance) != nil {
 		return false
 	}
-	holder, why := s.chooseHolder(view, r, a.lost)
+	holder, why := s.chooseHolder(view, r, a.lost, g)
 	return holder != r.Receiver() || holder == "" && state.TruncateReason(why) != r.Failure
 }
 
@@ -33,20 +33,21 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 	}
 	var failures []error
 	var unassigned state.ReplicaReport
-	silent := map[string]bool{}
+	silent, g := map[string]bool{}, newGrouping(s.cfg.Store.Local().View, s.cfg.Store.ID())
 	for _, a := range all {
 		view := s.cfg.Store.Local().View
 		r, ok := view.Replication(a.instance)
-		if !ok || r.Owner != s.cfg.Store.ID() || !s.isReviewDue(view, r, a) {
+		if !ok || r.Owner != s.cfg.Store.ID() || !s.isReviewDue(view, r, a, g) {
 			continue
 		}
-		switch holder, why := s.chooseReadyHolder(ctx, view, r, a.lost && !isFit(view, r), silent); {
+		switch holder, why := s.chooseReadyHolder(ctx, view, r, a.lost && !isFit(view, r), g, silent); {
 		case holder == "" && r.Holder == "":
 			unassigned.Results = append(unassigned.Results, state.RoundResult{Instance: r.Instance, Epoch: r.Epoch, Rounds: r.Rounds, Failure: why})
 		case holder != r.Receiver():
 			if view.MemberObstacle(r, r.Receiver()) != "" {
 				s.refusals.penalize(candidate{r.Instance, r.Receiver()})
 			}
+			g.mayRegroup = false
 			body := state.ReplicaAssign{Instance: r.Instance, Epoch: r.Epoch, Holder: holder}
 			failures = append(failures, s.cfg.Propose(ctx, state.KindReplicaAssign, body, nil))
 		}
@@ -59,9 +60,11 @@ func (s *Service) assignHolders(ctx context.Context, all []assignment) error {
 
 // chooseReadyHolder is chooseHolder, but asks each new candidate whether it is ready. silent has the members that have not
 // answered during this review, and are not asked again.
-func (s *Service) chooseReadyHolder(ctx context.Context, view *state.View, r *state.Replication, lost bool, silent map[string]bool) (holder, why string) {
+func (s *Service) chooseReadyHolder(
+	ctx context.Context, view *state.View, r *state.Replication, lost bool, g *grouping, silent map[string]bool,
+) (holder, why string) {
 	for {
-		holder, why = s.chooseHolder(view, r, lost)
+		holder, why = s.chooseHolder(view, r, lost, g)
 		m, ok := view.Member(holder)
 		if !ok || holder == r.Holder || holder == r.NextHolder || s.refusals.has(candidate{r.Instance, holder}) {
 			return holder, why
@@ -100,26 +103,30 @@ func isUsable(view *state.View, r *state.Replication, m *state.Member) bool {
 }
 
 // chooseHolder returns the member that should receive the rounds, or why there is none. A holder is replaced only by a better
-// one: if it is lost, is not the replication.target, or shares the owner's failure domain. One that qualifies again before its
-// successor has a complete round keeps its role. One that is leaving the cluster loses it even without a successor. A member that
-// is not ready to start the container is chosen only if the rounds could otherwise go nowhere.
-func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool) (holder, why string) {
+// one: if it is lost, is not the replication.target, is not that of the instance's group, or shares the owner's failure domain. One
+// that qualifies again before its successor has a complete round keeps its role. One that is leaving the cluster loses it even
+// without a successor. A member that is not ready to start the container is chosen only if the rounds could otherwise go nowhere.
+func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool, g *grouping) (holder, why string) {
 	owner, ok := view.Member(r.Owner)
 	if !ok {
 		return r.Holder, ""
 	}
-	c := choice{view: view, r: r, owner: owner, target: view.ReplicaTarget(r)}
+	c := choice{view: view, r: r, owner: owner, target: view.ReplicaTarget(r), grouping: g}
 	c.isReady = func(m *state.Member) bool {
 		return view.MemberObstacle(r, m.ID) == "" && !s.refusals.has(candidate{r.Instance, m.ID})
 	}
-	if c.holderQualifiesAgain() {
+	next, hasNext := view.Member(r.NextHolder)
+	if joinsGroup := hasNext && c.isGroupsChoice(next) && c.isReady(next); !joinsGroup && c.holderQualifiesAgain() {
 		return r.Holder, ""
 	}
 	receiver, ok := view.Member(r.Receiver())
 	mayStay := ok && !receiver.IsHandingOver() && receiver.MatchesTarget(c.target)
 	if mayStay && !lost {
+		if m := c.holderOfGroup(); m != nil {
+			return m.ID, ""
+		}
 		if c.rank(receiver) == sameDomain && receiver.Maintenance == "" {
-			if best, _ := c.best(otherDomain); best != nil && c.isReady(best) {
+			if best, _ := c.best(otherDomain); best != nil && c.isReady(best) && !c.isGroupsChoice(receiver) {
 				return best.ID, ""
 			}
 		}
@@ -147,6 +154,7 @@ type choice struct {
 	target string
 	// isReady reports whether a member has no known obstacle.
 	isReady func(*state.Member) bool
+	*grouping
 }
 
 // Ranks of a member's failure domain relative to the owner's. Lower is better.
@@ -179,13 +187,24 @@ func (c choice) best(maxRank int) (best *state.Member, reasons []string) {
 		}
 		return 1
 	}
+	i, _ := c.view.Instance(c.r.Instance)
+	position := func(m *state.Member) int {
+		switch {
+		case c.order() != nil:
+			return slices.Index(c.order(), m.ID)
+		case c.bridges.LosesUplink(i, m.ID):
+			return 1
+		}
+		return 0
+	}
 	for _, m := range c.view.Hosts() {
 		if m.ID == c.owner.ID || m.ID == c.r.Receiver() || !m.MatchesTarget(c.target) || c.rank(m) > maxRank {
 			continue
 		}
 		if reason := exclusion(c.view, c.r, m); reason != "" {
 			reasons = append(reasons, reason)
-		} else if best == nil || cmp.Or(unready(m)-unready(best), c.rank(m)-c.rank(best), load(m)-load(best), m.Number-best.Number) < 0 {
+		} else if best == nil || cmp.Or(unready(m)-unready(best), position(m)-position(best), c.rank(m)-c.rank(best),
+			load(m)-load(best), m.Number-best.Number) < 0 {
 			best = m
 		}
 	}

@@ -11,9 +11,15 @@ import (
 )
 
 // Render returns a replication as clients see it. Rounds and takeovers need a quorum, so a view that none has confirmed shows nothing
-// as current or protected.
-func Render(read *raftstore.View, r *state.Replication, now time.Time) api.Replica {
+// as current or protected. bridges is of the same view.
+func Render(read *raftstore.View, bridges *state.OwnBridges, r *state.Replication, now time.Time) api.Replica {
 	shown := render(read.View, r, now)
+	// A tie changes only what is shown: the lease stays armed, and rollouts go by state.View.FailoverState.
+	if i, _ := read.Instance(r.Instance); shown.Failover == api.FailoverProtected && shown.FailoverReason == "" {
+		if tie := bridges.Tie(i, r.Holder); tie.Exists() {
+			shown.Failover, shown.FailoverReason = api.FailoverUnprotected, "it fails over, but "+tie.String()
+		}
+	}
 	if read.Stale == nil {
 		return shown
 	}

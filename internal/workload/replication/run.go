@@ -60,6 +60,7 @@ func (c *scheduler) scanReplications(ctx context.Context, view *state.View) {
 	member := c.cfg.Store.ID()
 	unfit, unmounted, containerRan := map[string]time.Time{}, map[string]time.Time{}, map[string]bool{}
 	var assign []assignment
+	g := newGrouping(view, member)
 	for _, r := range view.ReplicationsOn(member) {
 		if r.Holder == member {
 			c.wantHandover(ctx, view, r, unmounted)
@@ -72,8 +73,9 @@ func (c *scheduler) scanReplications(ctx context.Context, view *state.View) {
 		}
 		containerRan[r.Instance] = c.containerRan[r.Instance]
 		c.wantInterimRound(ctx, view, r)
-		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); c.isReviewDue(view, r, a) {
+		if a := (assignment{r.Instance, c.isLost(view, r, unfit)}); c.isReviewDue(view, r, a, g) {
 			assign = append(assign, a)
+			g.mayRegroup = false
 		} else if view.CheckRound(r) == nil && isOnline(view, r.Receiver()) {
 			c.wantRound(ctx, view, r, containerRan)
 			c.wantVerification(ctx, view, r)

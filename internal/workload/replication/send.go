@@ -88,7 +88,9 @@ func (s *Service) prepareRequest(ctx context.Context, id string) (restricted boo
 		if !ok || r.Owner != s.cfg.Store.ID() {
 			return true
 		}
-		holder, _ := s.chooseHolder(view, r, false)
+		g := newGrouping(view, r.Owner)
+		g.mayRegroup = false // another replica may be first
+		holder, _ := s.chooseHolder(view, r, false, g)
 		settled := holder == r.Receiver() || view.CheckNotMoving(id) != nil // a move delays the choice
 		return settled && (!isOnline(view, r.Receiver()) || view.CheckRound(r) == nil || view.CheckRoundPools(r) != nil)
 	})
@@ -215,7 +217,7 @@ func (s *Service) readReady(ctx context.Context, id string, kind RoundKind) (*st
 	case !ok || r.Owner != s.cfg.Store.ID():
 		return nil, nil, errInterrupted
 	case r.Holder == "":
-		_, why := s.chooseHolder(view.View, r, false)
+		_, why := s.chooseHolder(view.View, r, false, newGrouping(view.View, r.Owner))
 		return nil, nil, api.Errorf(api.Unavailable, "%s", cmp.Or(why, "The replica has no holder yet")).WithHint("see incus cluster list")
 	case !isOnline(view.View, r.Receiver()):
 		return nil, nil, ErrHolderOffline(view.MemberName(r.Receiver()))

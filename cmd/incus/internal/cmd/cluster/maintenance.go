@@ -123,11 +123,14 @@ func planColumns() []listing.Column[api.ClusterEvacuationStep] {
 	}
 }
 
-// planReason adds the loss of protection to a reason, and some of the excluded members to the reason for a target. The reason
-// for a stop names them already.
+// planReason adds the loss of network or protection to a reason, and some of the excluded members to the reason for a target. The
+// reason for a stop names them already.
 func planReason(s api.ClusterEvacuationStep) string {
 	const most = 3
 	lines := []string{s.Reason}
+	if s.Outage != "" {
+		lines = append(lines, "network outage: "+s.Outage)
+	}
 	if s.Unprotected != "" {
 		lines = append(lines, "not protected afterwards: "+s.Unprotected)
 	}

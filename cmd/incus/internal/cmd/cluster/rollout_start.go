@@ -82,7 +82,8 @@ func (o *rolloutOptions) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&o.dryRun, "dry-run", false, "Print the plan, and change nothing")
 	flags.BoolVarP(&o.force, "force", "f", false, "Do not prompt for confirmation")
-	flags.BoolVar(&o.post.AllowOutage, "allow-outage", false, "Accept that instances stop, or that the only voter goes down")
+	flags.BoolVar(&o.post.AllowOutage, "allow-outage", false,
+		"Accept that instances stop or lose their network, or that the only voter goes down")
 	flags.StringVar(&o.post.Settle, "settle", "30s", "How long the cluster must be healthy before each member, as a `DURATION`")
 	flags.StringVar(&o.post.Timeout, "timeout", "30m", "Pause if a step makes no progress for this `DURATION`")
 	addIgnoreFlag(cmd, &o.post.Ignore)

@@ -96,6 +96,14 @@ func printLosses(w io.Writer, losses []api.MemberLoss) {
 		}
 		fmt.Fprintf(w, "  %s: %s\n", loss.Member, joinNonEmpty("; ", quorum, room))
 		printInstances(w, "    fails over", loss.FailOver, false)
+		var cutOff []api.RolloutInstance
+		for _, i := range loss.FailOver {
+			if i.Reason != "" {
+				i.Target = "" // the line above has it
+				cutOff = append(cutOff, i)
+			}
+		}
+		printInstances(w, "    network outage", cutOff, false)
 		printInstances(w, "    stays down", loss.StayDown, false)
 		printInstances(w, "    no room", loss.NoRoom, false)
 	}

@@ -84,6 +84,7 @@ function EvacuationPlan({ name }) {
   const describe = (step) =>
     html`<strong>${qualified(instanceOf(step))}</strong>: ${step.action}${step.target && ` to ${step.target}`}
       ${step.reason && html` <span class="quiet">(${step.reason})</span>`}
+      ${step.outage && html` <span class="doubt">Network outage: ${step.outage}</span>`}
       ${step.unprotected && html` <span class="doubt">No failover afterwards: ${step.unprotected}</span>`}`;
   return loaded(useResource(source), (steps) => lines((steps ?? []).map(describe)) || note("The member has no containers."));
 }

@@ -12,7 +12,8 @@
  *   storage_pools: Record<string, {space: {used?: number, total: number}}>}} MemberState
  * @typedef {{project?: string, name: string, pool?: string}} DataItem
  * @typedef {{instances?: DataItem[], volumes?: DataItem[]}} MemberData
- * @typedef {{project: string, instance: string, action: string, target: string, reason: string, unprotected?: string}} EvacuationStep
+ * @typedef {{project: string, instance: string, action: string, target: string, reason: string, unprotected?: string,
+ *   outage?: string}} EvacuationStep
  * @typedef {{severity: string, code: string, members: string[] | null, cause: string, next_step: string,
  *   project?: string, instance?: string, warning_code?: string, entity_id?: string}} Finding
  * @typedef {{findings: Finding[] | null, checked_at: string}} Diagnosis
