@@ -34,7 +34,7 @@ GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvc
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILE)"
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories intent liveness rollouts random chaos failures test-failover test-oci test-overload test-saturation test-sites bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories intent liveness rollouts random chaos failures test-failover test-oci test-overload test-recipes test-saturation test-sites bench demo demo-stop docs clean
 
 # Prints the targets whose names match a regular expression, with their descriptions.
 describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
@@ -161,6 +161,10 @@ test-oci: test-tools build ## run look-alikes of popular images from Debian's do
 
 test-overload: build ## send every route its most expensive bodies, and check the daemon's memory; ROUTES=REGEXP selects routes
 	INCUS_BIN_DIR="$(CURDIR)/bin" OVERLOAD_ROUTES="$(or $(ROUTES),.)" $(GO) test ./test/overload -count=1 -v -timeout 2h
+
+test-recipes: test-tools build ## run the guides on HTTPS and PostgreSQL with Debian's Caddy and PostgreSQL, through a power cut; needs root
+	scripts/test-oci-images caddy postgresql
+	INCUS_BIN_DIR="$(CURDIR)/bin" RECIPES=1 $(GO) test ./test/hosts -run TestRecipe -count=1 -v -timeout 30m
 
 test-saturation: build ## check that saturated CPUs cause no failover at the shortest timeout, for SATURATION (20m); needs root
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_SATURATION="$(SATURATION)" $(GO) test ./test/hosts -run TestSaturatedCPUs -count=1 -v -timeout 24h

@@ -47,6 +47,8 @@ type lab struct {
 	resolvConf string
 	hostNames  bool // whether programs see their host's name as the host name
 	hasHooks   bool // see withHooks
+	// whileRebooting, if set, runs on a goroutine of serveHooks between the shutdown of a host and its boot.
+	whileRebooting func(*host)
 }
 
 func newLab(t *testing.T) *lab {

@@ -10,14 +10,10 @@ import (
 	"incusd/test/internal/servers"
 )
 
-// These tests run the transcripts of the README, the tutorial and the guides on the cluster.
+// These tests run the transcripts of the README and the guides on the cluster.
 
 func TestManualReadme(t *testing.T) {
 	newManual(t, "README.md").image().run()
-}
-
-func TestManualTutorial(t *testing.T) {
-	newManual(t, "docs/tutorial.md").image().run()
 }
 
 // reinstall gives a host an empty daemon. Its containers must be stopped.

@@ -24,7 +24,7 @@ import (
 //   - for apt install of the package, the daemon that each host has already started; test/install covers the package;
 //   - for systemctl stop and start, SIGTERM and a new daemon process;
 //   - for images:debian/13, a local BusyBox image; test/vm covers Debian containers from an image server;
-//   - for ping and curl, BusyBox's programs;
+//   - for curl, BusyBox's wget;
 //   - for /var/lib/incus, the host's state directory;
 //   - for a token, the one that was printed last, and for another identifier that the page has shown, its real value.
 type manual struct {
@@ -33,6 +33,8 @@ type manual struct {
 	// before has what happens outside the transcripts, such as a power cut. A key is the heading of a section, or the
 	// beginning of a command. Its function runs once, before the first such command.
 	before map[string]func()
+	// after, if set, continues the test after the last command, while the containers still exist.
+	after func()
 	// replace has further substitutions in commands, by the text of the page.
 	replace map[string]string
 	// varies has further patterns of values that differ between runs. They must have no capturing group.
@@ -45,8 +47,8 @@ type manual struct {
 	token      string
 }
 
-// busyBoxTools stand in for programs that the host may lack. curl understands only "curl -s URL".
-var busyBoxTools = map[string]string{"ping": `exec busybox ping "$@"`, "curl": `exec timeout 10 busybox wget -qO- "$2"`}
+// busyBoxCurl stands in for curl, which the host may lack. It understands only "curl -s URL".
+const busyBoxCurl = `exec timeout 10 busybox wget -qO- "$2"`
 
 // newManual returns a runner for a page, whose path is relative to the project. Its servers are empty, and start on first use.
 func newManual(t *testing.T, page string) *manual {
@@ -60,9 +62,7 @@ func newManual(t *testing.T, page string) *manual {
 		failoverLab: &failoverLab{lab: l}, page: page, before: map[string]func(){}, replace: map[string]string{},
 		byName: map[string]*host{}, work: t.TempDir(), tools: t.TempDir(),
 	}
-	for name, script := range busyBoxTools {
-		m.tool(name, script)
-	}
+	m.tool("curl", busyBoxCurl)
 	return m
 }
 
@@ -117,11 +117,16 @@ func (m *manual) image() *manual {
 	return m
 }
 
-func (m *manual) steps() []step {
+func (m *manual) text() string {
 	m.t.Helper()
 	text, err := os.ReadFile(filepath.Join("../..", m.page))
 	m.must(err)
-	steps := parseTranscripts(m.t, string(text))
+	return string(text)
+}
+
+func (m *manual) steps() []step {
+	m.t.Helper()
+	steps := parseTranscripts(m.t, m.text())
 	if len(steps) == 0 {
 		m.t.Fatalf("%s has no transcript", m.page)
 	}
@@ -145,6 +150,9 @@ func (m *manual) run() {
 	}
 	for key := range m.before {
 		m.t.Errorf("%s has no section or command %q", m.page, key)
+	}
+	if m.after != nil {
+		m.after()
 	}
 }
 
@@ -179,7 +187,8 @@ func withoutComment(command string) string {
 }
 
 // observes matches the commands that change nothing. They are repeated until their output matches, as a reader would wait.
-var observes = regexp.MustCompile(`^(curl|ping) |^incus (\S+ ){0,3}(list|list-tokens|show|info|get|status|doctor|mesh|explain|log)( |$)`)
+var observes = regexp.MustCompile(`^curl | FROM pg_stat_|` +
+	`^incus (\S+ ){0,3}(list|list-tokens|show|info|get|status|doctor|mesh|explain|log)( |$)`)
 
 // check runs a command. A wrong output fails the test but lets it continue, so that one run shows all that a page lacks.
 func (m *manual) check(h *host, s step) {
@@ -221,7 +230,7 @@ func (m *manual) substitute(text string) string {
 func (m *manual) execute(h *host, s step) (screen string, err error) {
 	m.t.Helper()
 	command := strings.ReplaceAll(m.substitute(strings.TrimPrefix(s.command, "sudo ")), "/var/lib/incus", h.state)
-	term := h.onTerminal("sh", "-ec", "cd "+m.work+"\n"+command)
+	term := h.onTerminalWithin(rolloutTimeout, "sh", "-ec", "cd "+m.work+"\n"+command)
 	defer term.master.Close()
 	for {
 		asked, ended := term.nextQuestion(question)

@@ -46,11 +46,13 @@ func (h *host) daemonCommand() []string {
 	return []string{cmp.Or(h.program, filepath.Join(binaries.Dir, "incusd")), "--verbose"}
 }
 
+// discardNetworks removes the rules and the interfaces that a daemon has created.
+const discardNetworks = `nft flush ruleset
+	ip -br link | cut -d' ' -f1 | cut -d@ -f1 | grep -vx -e lo -e eth0 -e eth1 -e lan | xargs -rn1 ip link delete || true`
+
 // shutDown is the first half of a reboot: it stops the daemon and its containers, and discards the kernel state of their network.
 func (h *host) shutDown() {
-	const script = `incusd shutdown; nft flush ruleset
-		ip -br link | cut -d' ' -f1 | cut -d@ -f1 | grep -vx -e lo -e eth0 -e eth1 -e lan | xargs -rn1 ip link delete || true`
-	if output, err := h.try(script); err != nil {
+	if output, err := h.try("incusd shutdown; " + discardNetworks); err != nil {
 		h.t.Errorf("shut %s down: %v: %s", h.name, err, output)
 	}
 	h.stop()
@@ -62,6 +64,15 @@ func (h *host) boot() error {
 		return err
 	}
 	return h.trySpawn()
+}
+
+// bootAfterPowerCut is powerOn for a host with hooks. The daemon finds a new boot ID, and none of its processes and interfaces.
+func (h *host) bootAfterPowerCut() {
+	h.t.Helper()
+	h.end()
+	h.sh(discardNetworks, "")
+	h.must(h.hooks.Boot())
+	h.start()
 }
 
 // serveHooks reboots the hosts and restarts their daemons in the background, as their hooks request. Until stop has returned, the
@@ -91,6 +102,9 @@ func (h *host) serveRequest() error {
 	switch {
 	case h.hooks.Requested(hookenv.Reboot):
 		h.shutDown()
+		if h.whileRebooting != nil {
+			h.whileRebooting(h)
+		}
 		return h.boot()
 	case h.hooks.Requested(hookenv.Restart):
 		h.stop()

@@ -14,19 +14,10 @@ import (
 	"incusd/test/internal/servers"
 )
 
-// importService imports a BusyBox image whose entry script runs setup, and then serves the directory /www on a port. Its page is
-// the output of the script page. The image's CMD is "default".
+// importService imports a servers.ServiceImage.
 func (h *host) importService(alias, port, setup, page string, volumes ...string) {
 	h.t.Helper()
-	entry := setup + "\ntrap 'exit 0' TERM; httpd -f -h /www -p " + port + " & wait"
-	metadata, rootfs := servers.ApplicationImage(h.t, application.Config{
-		Args: []string{"sh", "-ec", entry, alias, "default"}, CommandIndex: new(4), Env: []string{"OPT=image"}, Volumes: volumes,
-	}, `for program in grep httpd mkdir rm stat wget; do ln -sf busybox rootfs/bin/$program; done
-mkdir -p rootfs/www/cgi-bin rootfs/etc/conf.d; echo image >rootfs/etc/conf.d/default.conf
-cat >rootfs/www/cgi-bin/index.cgi <<'END'
-#!/bin/sh -e
-printf 'Content-Type: text/plain\r\n\r\n'
-`+page+"\nEND\nchmod +x rootfs/www/cgi-bin/index.cgi")
+	metadata, rootfs := servers.ServiceImage(h.t, alias, port, setup, page, volumes...)
 	h.incus("image", "import", metadata, rootfs, "--alias", alias)
 }
 

@@ -37,9 +37,15 @@ func (h *host) terminal(args ...string) *terminal {
 // onTerminal starts any program with a controlling terminal.
 func (h *host) onTerminal(name string, args ...string) *terminal {
 	h.t.Helper()
+	return h.onTerminalWithin(2*waitTimeout, name, args...)
+}
+
+// onTerminalWithin is onTerminal for a program that is killed after another time.
+func (h *host) onTerminalWithin(timeout time.Duration, name string, args ...string) *terminal {
+	h.t.Helper()
 	master, slave, err := openPTY()
 	h.must(err)
-	ctx, cancel := context.WithTimeout(context.Background(), 2*waitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	cmd := h.command(ctx, name, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = slave, slave, slave
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}

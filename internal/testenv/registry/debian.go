@@ -178,3 +178,49 @@ func PostgreSQL(t testing.TB, extent Extent) Image {
 	}
 	return debianWith(t, "postgresql", extent, config, File{Name: "usr/local/bin/entry.sh", Body: postgreSQLEntry}, Dir(PostgreSQLData))
 }
+
+// dockerPostgreSQLEntry has the conventions of Docker's official image that docs/how-to/postgresql.md relies on.
+const dockerPostgreSQLEntry = `#!/bin/sh
+set -e
+[ "$1" = postgres ] || exec "$@"
+[ "$(id -u)" != 0 ] || exec gosu postgres "$0" "$@"
+if [ ! -s "$PGDATA/PG_VERSION" ]; then
+    echo "$POSTGRES_PASSWORD" >/tmp/password
+    initdb --auth trust --pwfile /tmp/password --set listen_addresses='*'
+    echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
+    for script in /docker-entrypoint-initdb.d/*.sh; do
+        [ ! -e "$script" ] || . "$script"
+    done
+fi
+exec "$@"
+`
+
+const gosu = `#!/bin/sh
+user=$1
+shift
+exec setpriv --reuid "$user" --regid "$user" --init-groups "$@"
+`
+
+// PostgreSQLWithDockerLayout returns an image of Debian's PostgreSQL with the paths, variables and init scripts of postgres:18.
+func PostgreSQLWithDockerLayout(t testing.TB) Image {
+	t.Helper()
+	const volume = "/var/lib/postgresql"
+	config := Config{
+		Entrypoint: []string{"entry.sh"}, Cmd: []string{"postgres"}, StopSignal: "SIGINT", Volumes: map[string]struct{}{volume: {}},
+		Env: []string{"PGDATA=" + volume + "/18/docker", "PATH=/usr/local/bin:/usr/bin:/usr/lib/postgresql/17/bin", "PAGER=cat"},
+	}
+	return debianWith(t, "postgresql", Minimal, config,
+		File{Name: "usr/local/bin/entry.sh", Body: dockerPostgreSQLEntry}, File{Name: "usr/local/bin/gosu", Body: gosu},
+		File{Name: volume[1:], Type: tar.TypeDir, Mode: 0o1777}, File{Name: "run/postgresql", Type: tar.TypeDir, Mode: 0o1777},
+		Dir("docker-entrypoint-initdb.d"))
+}
+
+// Caddy returns an image of Debian's Caddy with the command and the directories of Docker's official image.
+func Caddy(t testing.TB) Image {
+	t.Helper()
+	config := Config{
+		Cmd: []string{"caddy", "run", "--config", "/etc/caddy/Caddyfile", "--adapter", "caddyfile"},
+		Env: []string{"XDG_CONFIG_HOME=/config", "XDG_DATA_HOME=/data"},
+	}
+	return debianWith(t, "caddy", Minimal, config, Dir("config"), Dir("data"), Dir("etc/caddy"))
+}
