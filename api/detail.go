@@ -9,11 +9,13 @@ type Detail string
 // The details that errors can have.
 const (
 	InstanceBusy      Detail = "instance_busy"      // another operation is running on the instance
+	VolumeBusy        Detail = "volume_busy"        // another operation is running on the custom volume
 	AlreadyStopped    Detail = "already_stopped"    // the instance to stop or restart does not run
 	InstancesFailed   Detail = "instances_failed"   // a bulk request has failed; the message has a line for each instance
 	ExitedDuringMove  Detail = "exited_during_move" // the container has shut down or rebooted by itself
 	NotShutDown       Detail = "not_shut_down"      // planned work has stopped waiting for a container, which keeps running
 	MemberHasData     Detail = "member_has_data"    // the member still owns instances or custom volumes
+	KeyNotRotated     Detail = "key_not_rotated"    // the member is removed, but the cluster does not have its new key yet
 	MembersUndefined  Detail = "members_undefined"  // members lack the first step of the creation of a pool or network
 	ForwardNotFound   Detail = "forward_not_found"  // the network exists, but has no such forward
 	SubnetCaptures    Detail = "subnet_captures"    // a subnet would take over the route to an address that the host needs
@@ -30,8 +32,11 @@ var incusTexts = map[Detail]string{
 	RemoteUnreachable: "Unable to connect to",
 }
 
-// lastReleaseTexts recognizes the details that release 0.5.0 lacks, and on which a join depends.
-var lastReleaseTexts = map[Detail]string{NameUnresolved: "name resolution failed", LargePacketsLost: "drops packets of the full MTU"}
+// lastReleaseTexts recognizes the details that release 0.5.0 lacks, and on which a join or a removal depends.
+var lastReleaseTexts = map[Detail]string{
+	NameUnresolved: "name resolution failed", LargePacketsLost: "drops packets of the full MTU",
+	KeyNotRotated: "has not been rotated yet",
+}
 
 func (d Detail) Error() string { return string(d) }
 

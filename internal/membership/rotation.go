@@ -167,7 +167,7 @@ func (s *Admissions) awaitRotation(ctx context.Context) error {
 		}
 		if !sleep(ctx, removalPollInterval, changed) {
 			return api.Errorf(api.Timeout, "The member was removed, but the cluster key has not been rotated yet").
-				WithHint("the leader keeps retrying; to be certain, run: incus cluster rotate-key")
+				WithDetail(api.KeyNotRotated).WithHint("the leader keeps retrying; to be certain, run: incus cluster rotate-key")
 		}
 	}
 }

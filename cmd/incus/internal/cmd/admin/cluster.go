@@ -105,7 +105,7 @@ func clusterDisableCommand(a *cli.App) *cobra.Command {
 			if err := a.ConfirmUnless(ctx, yes, question); err != nil {
 				return err
 			}
-			err = clusterops.WithMemberStatus(ctx, a, c, cluster.ServerName, func(ctx context.Context) error {
+			err = clusterops.FollowRemoval(ctx, a, c, cluster.ServerName, func(ctx context.Context) error {
 				_, err := c.UpdateCluster(ctx, api.ClusterPut{}, etag)
 				return err
 			})

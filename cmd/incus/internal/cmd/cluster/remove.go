@@ -78,7 +78,9 @@ func removeCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			err = clusterops.WithMemberStatus(ctx, a, c, name, func(ctx context.Context) error { return c.RemoveMember(ctx, name, force, rotate) })
+			err = clusterops.FollowRemoval(ctx, a, c, name, func(ctx context.Context) error {
+				return c.RemoveMember(ctx, name, force, rotate)
+			})
 			if err != nil {
 				return err
 			}

@@ -108,3 +108,45 @@ func TestClusterReplacePrintsTheToken(t *testing.T) {
 		t.Errorf("sends %s", body)
 	}
 }
+
+func TestClusterRemoveFollowsTheRemovalToItsEnd(t *testing.T) {
+	oldKey := api.Errorf(api.Timeout, "Old key").WithDetail(api.KeyNotRotated)
+	open := api.Errorf(api.Timeout, "Member is still being removed")
+	for name, test := range map[string]struct {
+		// server is the member that answers. A nil reply is a success.
+		server  string
+		replies []*api.Error
+		failure string
+	}{
+		"slow":                 {"node1", []*api.Error{open, open, nil}, ""},
+		"ended between":        {"node1", []*api.Error{open, api.AsError(api.MemberNotFound)}, ""},
+		"election":             {"node1", []*api.Error{open, api.AsError(api.NoQuorum), nil}, ""},
+		"lost reply":           {"node1", []*api.Error{api.AsError(api.OutcomeUnknown), nil}, ""},
+		"the answering member": {"node2", []*api.Error{open, api.AsError(api.NotClustered)}, ""},
+		"another one has left": {"node1", []*api.Error{open, api.Errorf(api.NotClustered, "Standalone")}, "Standalone"},
+		"canceled":             {"node1", []*api.Error{open, api.Errorf(api.QuorumNeeded, "Canceled")}, "Canceled"},
+		"unknown member":       {"node1", []*api.Error{api.Errorf(api.MemberNotFound, "Unknown")}, "Unknown"},
+		"not rotated":          {"node1", []*api.Error{open, oldKey}, "Old key"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := clitest.NewShell(t)
+			s.Reply("GET /1.0/cluster", api.Cluster{ServerName: test.server, Enabled: true})
+			replies := make(chan *api.Error, len(test.replies))
+			for _, reply := range test.replies {
+				replies <- reply
+			}
+			close(replies)
+			s.Handle("DELETE /1.0/cluster/members/node2", func(w http.ResponseWriter, _ *http.Request) {
+				if e := <-replies; e != nil {
+					clienttest.Error(w, e.Reason.Status(), e.Message, api.ErrorMetadata{Reason: e.Reason, Detail: e.Detail})
+				} else {
+					clienttest.Sync(w, nil)
+				}
+			})
+			ok := s.Run("", "cluster", "remove", "node2")
+			if ok != (test.failure == "") || !strings.Contains(s.Stderr.String(), test.failure) || len(replies) > 0 {
+				t.Errorf("success is %t with %d replies left: %s", ok, len(replies), &s.Stderr)
+			}
+		})
+	}
+}
