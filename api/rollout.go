@@ -106,7 +106,7 @@ type RolloutPlan struct {
 	Members []RolloutPlanMember `json:"members" yaml:"members"`
 	// Broken has the instances that should be running and healthy, or protected, and are not. The gate does not wait for that.
 	Broken []RolloutInstance `json:"broken,omitempty" yaml:"broken,omitempty"`
-	// Notes name the members that are left out, and what the first gate would wait for.
+	// Notes name the members that are left out, and what the first gate or a turn would wait for.
 	Notes []string `json:"notes,omitempty" yaml:"notes,omitempty"`
 	// Outages prevent the start unless RolloutPost.AllowOutage is set. Problems prevent it in any case.
 	Outages  []string `json:"outages,omitempty" yaml:"outages,omitempty"`
@@ -154,6 +154,10 @@ type RolloutPlanMember struct {
 	Moves       []RolloutInstance `json:"moves,omitempty" yaml:"moves,omitempty"`
 	Stops       []RolloutInstance `json:"stops,omitempty" yaml:"stops,omitempty"`
 	Unprotected []RolloutInstance `json:"unprotected,omitempty" yaml:"unprotected,omitempty"`
+	// Hooks has the names of the administrator's hooks that the turn runs. IgnoredFiles names each file in their directory that
+	// cannot run, with the reason. Both are empty for a member that cannot tell.
+	Hooks        []string `json:"hooks,omitempty" yaml:"hooks,omitempty"`
+	IgnoredFiles []string `json:"ignored_files,omitempty" yaml:"ignored_files,omitempty"`
 }
 
 // A RolloutInstance is an instance in a RolloutPlan or a MemberLoss.

@@ -140,7 +140,7 @@ func (s *Server) backupsPost(c *call, view *raftstore.View, p backupParent) (rep
 	case wantsArchive(c) && req.Name != "":
 		return reply{}, api.Errorf(api.BadRequest, "A streamed backup cannot have a name").WithHint("omit the name, or the Accept header to store the backup")
 	case wantsArchive(c):
-		return s.streamExport(c, p, export), nil
+		return s.asWork("Exporting", s.streamExport(c, p, export)), nil
 	}
 	b, err := export.Reserve()
 	if err != nil {
@@ -280,7 +280,7 @@ func (s *Server) storedBackupExport(c *call, _ *raftstore.View, p backupParent) 
 	if err != nil {
 		return reply{}, err
 	}
-	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.asWork("Exporting", s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		file, err := s.cfg.StoredBackups.Open(r.Context(), b)
 		if err != nil {
 			c.caller.record.End(reasonOf(err))
@@ -293,5 +293,5 @@ func (s *Server) storedBackupExport(c *call, _ *raftstore.View, p backupParent) 
 		body := newTransferWriter(r.Context(), w)
 		defer body.stop()
 		http.ServeContent(body, r, "", b.CreatedAt, file)
-	}), nil
+	})), nil
 }

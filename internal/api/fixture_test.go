@@ -409,7 +409,7 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 			Env: env, Dir: b.rollouts.dir, Host: &b.rollouts, Evacuation: evacuator, Peer: b.peer, Diagnose: doctor.Diagnose,
 			Backup:    func(_ context.Context, w io.Writer) error { return b.store.Local().Persist(w) },
 			States:    func(context.Context) map[string]api.InstanceState { return nil },
-			CheckHost: func() *api.MemberHost { return nil }, Records: noHookRuns{},
+			CheckHost: func() *api.MemberHost { return nil }, Records: noHookRuns{}, Operations: ops,
 			FirstRounds: func() uint64 { return 0 }, Stopping: func() bool { return b.daemon.Stopping() },
 		}),
 		Volumes: volumes.New(volumes.Config{

@@ -253,10 +253,10 @@ func (s *Server) imageReplicate(c *call) (reply, error) {
 
 // sendImage returns the answer with the files of an image. A client may ask for a part of a single file.
 func (s *Server) sendImage(c *call, export *images.Export) reply {
-	return s.longAnswer(c, func(w http.ResponseWriter, r *http.Request) error {
+	return s.asWork("Sending image", s.longAnswer(c, func(w http.ResponseWriter, r *http.Request) error {
 		defer export.Close()
 		return export.Send(w, r)
-	})
+	}))
 }
 
 // longAnswer is streamReply for data that the client must read steadily. If send fails, the client notices that the answer is

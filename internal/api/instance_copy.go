@@ -116,7 +116,7 @@ func (s *Server) copySource(c *call, view *raftstore.View, project string, post 
 
 // instanceSend is the sending end of a copy to another member: POST /internal/instances/copy/ID.
 func (s *Server) instanceSend(c *call, req transferconn.CopyRequest) (reply, error) {
-	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
+	return s.asWork("Sending a copy", s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
 		return s.cfg.Instances.Serve(ctx, conn, c.name("id"), req, true, nil)
-	}), nil
+	})), nil
 }

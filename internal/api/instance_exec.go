@@ -49,12 +49,13 @@ func (s *Server) execPost(c *call, view *raftstore.View, i *state.Instance, post
 		return p, err
 	}
 	if !post.WaitForWS {
-		return s.runOperation("Executing command", func(ctx context.Context, op *operations.Op) error {
+		run := func(ctx context.Context, op *operations.Op) error {
 			if post.RecordOutput {
 				return s.runRecorded(ctx, op, i, start)
 			}
 			return runDetached(ctx, op, start, io.Discard, io.Discard, map[string]any{})
-		}, i)
+		}
+		return begun(s.cfg.Operations.RunSession(i.Project, "Executing command", instanceResources([]*state.Instance{i}), false, run))
 	}
 	names := []string{streamControl, streamStdin}
 	if !post.Interactive {

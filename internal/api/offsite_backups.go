@@ -118,7 +118,7 @@ func (s *Server) clusterBackupPost(c *call, post api.ClusterBackupPost) (reply, 
 
 // streamBytes responds with what write writes. A failure after the first byte aborts the response.
 func (s *Server) streamBytes(c *call, header http.Header, write func(context.Context, io.Writer) error) reply {
-	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.asWork("Reading a backup", s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", binaryType)
 		for key := range header {
 			w.Header().Set(key, header[key][0])
@@ -135,7 +135,7 @@ func (s *Server) streamBytes(c *call, header http.Header, write func(context.Con
 			panic(http.ErrAbortHandler)
 		}
 		s.fail(w, r, c.caller.maskHostPaths(err))
-	})
+	}))
 }
 
 // offsiteRestorePost restores an instance or a volume: POST /1.0/backup-repositories/NAME/backups/ID/restore.

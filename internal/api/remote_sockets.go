@@ -56,6 +56,8 @@ func (s *Server) runRemote(c *call, view *raftstore.View, r remoteOperation, tas
 	op, err := s.cfg.Operations.RunConnected(r.project, r.description, r.resources, nil, func(ctx context.Context, op *operations.Op) error {
 		offered := <-registered
 		defer s.sockets.withdraw(offered)
+		ctx, end := s.cfg.Operations.Track(ctx, operations.Work{Description: op.Describe()})
+		defer end()
 		return run(ctx, op, func(ctx context.Context, name string) (*websocket.Conn, error) {
 			select {
 			case <-offered[name].there:

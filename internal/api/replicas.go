@@ -108,6 +108,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 	description, task := "Syncing replica", operations.Task(func(ctx context.Context, progress operations.Progress) error {
 		return s.cfg.Replication.Sync(ctx, i.ID, progress.Under(operations.TransferProgress))
 	})
+	start := s.cfg.Operations.RunSession // an interrupted round loses nothing
 	if post.Action == api.ReplicaVerify {
 		return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Verifying replica", resources, true, s.verifyReplica(i.ID)))
 	}
@@ -128,7 +129,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 			}
 			view = s.cfg.Store.Local()
 		}
-		description = "Promoting replica"
+		description, start = "Promoting replica", s.cfg.Operations.RunIn
 		req := instances.MoveRequest{Member: r.Holder, Restart: true, Switchover: true, KillAfter: post.KillAfter}
 		if task, err = s.cfg.Instances.PrepareMove(view.View, i, req, c.caller.requestor()); err != nil {
 			if restores { // a move to an evacuated member cannot be checked
@@ -140,7 +141,7 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		}
 		c.caller.record.HasSteps()
 	}
-	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
+	return c.begunByCaller(start(i.Project, description, resources, true, func(ctx context.Context, op *operations.Op) error {
 		err := task(ctx, op.Report)
 		if err == nil && post.Action == api.ReplicaSwitchOver {
 			s.cfg.Replication.AwaitReversal(ctx, i.ID)

@@ -36,6 +36,8 @@ func (h *fakeRolloutHost) Describe() hooks.Machine {
 
 func (h *fakeRolloutHost) Check(string) error { return h.unusable }
 
+func (h *fakeRolloutHost) List() hooks.Listing { return hooks.Listing{} }
+
 func (h *fakeRolloutHost) Busy() string { return "" }
 
 func controlFile(version, architecture string) string {

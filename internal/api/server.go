@@ -18,6 +18,7 @@ import (
 	"incusd/internal/doctor"
 	"incusd/internal/peer"
 	"incusd/internal/server/listen"
+	"incusd/internal/server/operations"
 )
 
 const (
@@ -110,6 +111,18 @@ func (s *Server) streamReply(c *call, serve http.HandlerFunc) reply {
 		defer distrust()
 		serve(w, r.WithContext(ctx))
 	}}
+}
+
+// asWork makes a streamed reply count as operations.Work while it is sent.
+func (s *Server) asWork(description string, rep reply) reply {
+	serve := rep.serve
+	rep.serve = func(w http.ResponseWriter, r *http.Request) {
+		about := strings.TrimPrefix(r.URL.EscapedPath(), "/1.0/")
+		ctx, end := s.cfg.Operations.Track(r.Context(), operations.Work{Description: description + " (" + about + ")"})
+		defer end()
+		serve(w, r.WithContext(ctx))
+	}
+	return rep
 }
 
 // untilClosed returns a context that also ends when the server closes.

@@ -104,7 +104,7 @@ func (s *Server) volumeSource(c *call, view *raftstore.View, at entities.VolumeA
 
 // volumeSend is the sending end of a copy to another member: POST /internal/volumes/copy/ID.
 func (s *Server) volumeSend(c *call, req transferconn.CopyRequest) (reply, error) {
-	return s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
+	return s.asWork("Sending a copy", s.transferReply(c, func(ctx context.Context, conn io.ReadWriteCloser) error {
 		return s.cfg.Volumes.Serve(ctx, conn, c.name("id"), req.Snapshot, true, nil)
-	}), nil
+	})), nil
 }

@@ -150,6 +150,8 @@ func (s *Server) volumeRestore(c *call, view *raftstore.View, row *state.Entity)
 	defer leave()
 	ctx, cancel := context.WithTimeout(s.closing, restoreTimeout) // a client that gives up does not abort it
 	defer cancel()
+	ctx, end := s.cfg.Operations.Track(ctx, operations.Work{Description: "Restoring the volume " + row.Name})
+	defer end()
 	if err := s.cfg.Volumes.Restore(ctx, snap); err != nil {
 		return reply{}, err
 	}

@@ -86,6 +86,16 @@ func (h *Hooks) Check(name string) error {
 	return nil
 }
 
+// List returns the hooks that were Set.
+func (h *Hooks) List() (l hooks.Listing) {
+	for _, name := range []string{hooks.BeforeReboot, hooks.Reboot, hooks.Upgrade} {
+		if h.Check(name) == nil {
+			l.Hooks = append(l.Hooks, name)
+		}
+	}
+	return l
+}
+
 // Start runs a hook.
 func (h *Hooks) Start(_ context.Context, run hooks.Run) error {
 	h.mu.Lock()

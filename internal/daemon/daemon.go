@@ -408,7 +408,7 @@ func (d *Daemon) buildServices() error {
 	d.buildRollouts()
 	d.backups = backups.New(backups.Config{
 		Env: d.env, Restic: d.host.Restic, Storage: d.host.Volumes, Instances: d.instances, Volumes: d.volumes, Entities: d.entities,
-		Placement: d.placement, Images: d.images, CarryRevocations: recovery.CarryRevocations,
+		Placement: d.placement, Images: d.images, CarryRevocations: recovery.CarryRevocations, Operations: d.operations,
 		Refills: d.refills, Peer: d.peers.To, WriteState: d.lifecycle.Backup, ClockAgrees: d.clockAgrees, Dial: d.cfg.Dial,
 	})
 	d.images.UseBackups(d.backups)

@@ -50,7 +50,7 @@ func (d *Daemon) openMachine() {
 	d.images = images.New(images.Config{
 		Dir: d.cfg.Paths.images(), DatabaseDir: d.cfg.Paths.database(), Env: d.env, Peer: d.peers.To, Unpacked: poolImages{d},
 		Architectures: hardware.Architectures(), Agent: "Incus " + api.Version + " (Linux; " + hardware.Architecture() + ")",
-		Dial: d.cfg.DialImages,
+		Dial: d.cfg.DialImages, Operations: d.operations,
 	})
 	pool := func(name string) (storage.Pool, error) { return d.machine.Pool(d.current.ID(), name) }
 	d.archives = exports.OpenStore(exports.StoreConfig{

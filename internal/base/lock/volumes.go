@@ -28,7 +28,7 @@ func (v *Volumes) Lock(ctx context.Context, id string, req Request) (unlock func
 	if holder := v.obstacle(id, e); holder != nil {
 		unlock()
 		return nil, api.Errorf(api.InUse, "The storage volume is busy running a %q operation", holder.Purpose).
-			WithHint("see incus operation list; try again when it has ended")
+			WithDetail(api.VolumeBusy).WithHint("see incus operation list; try again when it has ended")
 	}
 	return unlock, nil
 }

@@ -147,6 +147,9 @@ func newResult(r *state.Rollout, run hooks.Result) *api.RolloutHook {
 
 // startHook starts the hook of the current step, if the cluster can spare this member.
 func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Rollout, machine hooks.Machine) (report, error) {
+	if rep := s.awaitWork(r); rep.Outcome != "" {
+		return rep, nil
+	}
 	run := hooks.Run{ID: runID(r), Hook: hookOf[r.Step]}
 	if r.Step == api.RolloutStepInstall {
 		// The file may have been lost or damaged since it was fetched, as during a pause.
@@ -178,7 +181,8 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 	return waits("the hook " + run.Hook + " is running"), nil
 }
 
-// confirm reports whether the step of r is still due, and the cluster can spare this member. If not, there may be an objection.
+// confirm reports whether the step of r is still due, the cluster can spare this member, and no work has begun on it. If
+// not, there may be an objection.
 func (s *Service) confirm(ctx context.Context, r *state.Rollout) (objection report, ok bool, err error) {
 	sv := s.survey(ctx, s.cfg.Store.Local().View)
 	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
@@ -197,5 +201,6 @@ func (s *Service) confirm(ctx context.Context, r *state.Rollout) (objection repo
 	if o := memberObstacle(view.View, now, sv); o.exists() {
 		return waits(o.text), false, nil
 	}
-	return report{}, true, nil
+	objection = s.awaitWork(now)
+	return objection, objection.Outcome == "", nil
 }

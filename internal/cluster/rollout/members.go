@@ -35,11 +35,15 @@ type HostReport struct {
 	Unusable map[string]*api.Error `json:"unusable,omitempty"`
 	// PackageSpace is the room for a package in the state directory, in bytes; -1 if it is unknown.
 	PackageSpace int64 `json:"package_space"`
+	// Listing has the files in the directory of the hooks, and Work describes the running work. Release 0.5.0 sends neither.
+	hooks.Listing
+	Work string `json:"work,omitempty"`
 }
 
 // DescribeHost serves HostEndpoint.
 func (s *Service) DescribeHost() HostReport {
 	host := HostReport{Machine: s.cfg.Host.Describe(), Unusable: map[string]*api.Error{}, PackageSpace: s.packageSpace()}
+	host.Listing, host.Work = s.cfg.Host.List(), describeWork(s.runningWork())
 	for _, action := range []string{api.RolloutReboot, api.RolloutUpgrade} {
 		if err := s.checkHooks(action); err != nil {
 			host.Unusable[action] = api.AsError(err)
@@ -55,6 +59,9 @@ func (s *Service) packageSpace() int64 {
 	}
 	return max(space.Free-space.Headroom(), 0)
 }
+
+// hooksOf has the hooks of each action, in the order in which they run.
+var hooksOf = map[string][]string{api.RolloutReboot: {hooks.BeforeReboot, hooks.Reboot}, api.RolloutUpgrade: {hooks.Upgrade}}
 
 // checkHooks returns why this host cannot run the hooks of an action.
 func (s *Service) checkHooks(action string) error {

@@ -147,6 +147,11 @@ func (p *planner) addMember(m *state.Member, steps []api.ClusterEvacuationStep, 
 		Name: m.Name, Role: roleOf(p.view.View, p.view.Leader, m), Build: host.Build, PendingReboot: host.PendingReboot,
 		KeepsQuorum: p.view.HasQuorumWithout(m.ID, p.survey.answers),
 	}
+	turn.Hooks = collect.Filter(hooksOf[p.start.Action], func(name string) bool { return slices.Contains(host.Hooks, name) })
+	turn.IgnoredFiles = host.Ignored
+	if host.Work != "" {
+		p.notef("The turn of %s waits for its running work: %s", m.Name, host.Work)
+	}
 	if answers {
 		p.checkHost(m, host)
 	}

@@ -38,6 +38,7 @@ const (
 type Host interface {
 	Describe() hooks.Machine
 	Check(hook string) error
+	List() hooks.Listing
 	Start(ctx context.Context, run hooks.Run) error
 	Result(id string) hooks.Result
 	Busy() string
@@ -82,6 +83,8 @@ type Service struct {
 	uploaded controller.Signal
 	// inspections has one place, because the decompressor of a package may take compression.MaxMemory.
 	inspections *allowance.Limiter
+	// wait belongs to the goroutine of takeTurns.
+	wait workWait
 }
 
 // New returns a Service. No rollout proceeds on this member until Run is called.

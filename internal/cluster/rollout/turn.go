@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,11 @@ func (s *Service) evacuate(ctx context.Context, view *state.View, self *state.Me
 	if err := s.checkHooks(r.Action); err != nil {
 		return failure(self.Name+" cannot run its hooks", err)
 	}
+	if rep := s.awaitWork(r); rep.Outcome != "" {
+		return rep, nil
+	}
+	s.interruptIfDue(r)
+	defer s.cfg.Operations.EndInterruption()
 	err := s.maintain(ctx, r, "Evacuating cluster member", func(ctx context.Context, req evacuation.Request) error {
 		replicated := evacuation.Affected(view, self.ID)
 		if _, err := s.cfg.Evacuation.EvacuateAndStop(ctx, req, s.cfg.Evacuation.LocalStates); err != nil {
@@ -131,8 +137,16 @@ func (s *Service) returnObstacle(ctx context.Context, self *state.Member, r *sta
 	return all[0]
 }
 
+// An overdueError ends an evacuation or a restoration whose wait for work has timed out.
+type overdueError struct{ report report }
+
+func (e overdueError) Error() string { return e.report.Text }
+
 // failure returns the report of a step that has failed. It returns err itself if another attempt may succeed without help.
 func failure(what string, err error) (report, error) {
+	if overdue, ok := errors.AsType[overdueError](err); ok {
+		return overdue.report, nil
+	}
 	transient := []error{api.NoQuorum, api.MemberBehind, api.OutcomeUnknown, api.ShuttingDown, context.DeadlineExceeded}
 	if slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) }) {
 		return report{}, err
@@ -151,27 +165,38 @@ func (s *Service) currentStep(r *state.Rollout) (*state.Rollout, bool) {
 }
 
 // maintain runs the evacuation or the restoration of this member as an operation, and reports its progress. It cancels an
-// evacuation whose turn is ending.
+// evacuation whose turn is ending, and an operation whose wait for work has timed out.
 func (s *Service) maintain(
 	ctx context.Context, r *state.Rollout, title string, work func(context.Context, evacuation.Request) error,
 ) error {
-	var latest atomic.Pointer[string]
+	var latest, busy atomic.Pointer[string]
+	awaitBusy := func(names string) bool {
+		busy.Store(&names)
+		now, isCurrent := s.currentStep(r)
+		return isCurrent && !now.Ending
+	}
 	op, err := s.cfg.Operations.Run(title, nil, true, func(ctx context.Context, op *operations.Op) error {
-		return work(ctx, evacuation.Request{Member: s.cfg.Store.ID(), KillAfter: r.KillAfter, Progress: func(text string) {
+		progress := func(text string) {
 			latest.Store(&text)
 			op.Report(evacuation.ProgressKey, text)
-		}})
+		}
+		req := evacuation.Request{Member: s.cfg.Store.ID(), KillAfter: r.KillAfter, Progress: progress, AwaitBusy: awaitBusy}
+		return work(ctx, req)
 	})
 	if err != nil {
 		return err
 	}
 	ticker := time.NewTicker(min(progressInterval, r.Timeout/4))
 	defer ticker.Stop()
+	var overdue error
 	for {
 		select {
 		case <-op.Done():
 			s.recordKills(ctx, r, op)
-			return op.Wait(ctx)
+			if err := op.Wait(ctx); err != nil {
+				return cmp.Or(overdue, err)
+			}
+			return nil
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ticker.C:
@@ -180,10 +205,21 @@ func (s *Service) maintain(
 		if waiting := notices(op, api.OperationStopProgress); waiting != "" { // that wait has its own timeout
 			latest.Store(&waiting)
 		}
-		if r.Step == api.RolloutStepEvacuate && (!isCurrent || now.Ending) {
+		text, busyNames := latest.Swap(nil), busy.Swap(nil)
+		var rep report
+		if isCurrent && now.Status == api.RolloutRunning && !now.Ending && (text == nil || busyNames != nil) {
+			rep = s.watchWork(now, busyNames)
+		}
+		switch {
+		case r.Step == api.RolloutStepEvacuate && (!isCurrent || now.Ending):
 			_ = op.Cancel() // it fails if the operation has been canceled before
-		} else if text := latest.Swap(nil); text != nil && isCurrent {
-			_ = s.submit(ctx, now, report{Outcome: state.StepProgresses, Text: *text}) // the next report replaces it
+		case rep.Outcome == state.StepFailed:
+			overdue = overdueError{rep}
+			_ = op.Cancel()
+		case rep.Outcome != "":
+			_ = s.submit(ctx, now, rep) // the next report replaces it
+		case text != nil && isCurrent:
+			_ = s.submit(ctx, now, report{Outcome: state.StepProgresses, Text: *text})
 		}
 	}
 }

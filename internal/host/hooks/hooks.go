@@ -20,6 +20,7 @@ import (
 	"syscall"
 
 	"incusd/api"
+	"incusd/internal/shared/textfmt"
 )
 
 // Dir has the administrator's hooks.
@@ -68,6 +69,35 @@ func New(stateDir, runs string) *Host {
 func (h *Host) Check(name string) error {
 	_, err := h.command(name)
 	return err
+}
+
+// maxIgnored bounds the files that a Listing names.
+const maxIgnored = 20
+
+// A Listing sorts the files in Dir.
+type Listing struct {
+	// Hooks has the names of the hooks that can run, and Ignored those of all other files, each with the reason.
+	Hooks   []string `json:"hooks,omitempty"`
+	Ignored []string `json:"ignored,omitempty"`
+}
+
+// List returns the files in Dir.
+func (h *Host) List() (l Listing) {
+	files, _ := os.ReadDir(filepath.Join(h.root, Dir)) // Check reports a directory that cannot be read
+	for _, file := range files {
+		name := file.Name()
+		if name != BeforeReboot && name != Reboot && name != Upgrade {
+			l.Ignored = append(l.Ignored, fmt.Sprintf("%+q (a hook is named %s, %s or %s)", name, BeforeReboot, Reboot, Upgrade))
+		} else if err := h.Check(name); err != nil {
+			l.Ignored = append(l.Ignored, fmt.Sprintf("%+q (%v)", name, err))
+		} else {
+			l.Hooks = append(l.Hooks, name)
+		}
+	}
+	if more := len(l.Ignored) - maxIgnored; more > 0 {
+		l.Ignored = append(l.Ignored[:maxIgnored], textfmt.Count(more, "other file"))
+	}
+	return l
 }
 
 // command returns the program of a hook with its fixed arguments.

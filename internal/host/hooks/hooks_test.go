@@ -260,3 +260,20 @@ func TestExitStatusIsRecordedOnADiskThatTheHookHasFilled(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestListNamesEachFileThatWillNotRun(t *testing.T) {
+	if l := newHost(t).List(); len(l.Hooks)+len(l.Ignored) > 0 {
+		t.Errorf("a host without hooks lists %+v", l)
+	}
+	h := withHook(t, "true")
+	for _, name := range []string{"before-reboot.sh", Reboot} {
+		h.write(t, Dir+"/"+name, "#!/bin/sh\n")
+	}
+	must(t, os.Chmod(h.path(Dir+"/"+Reboot), 0o644))
+	got := strings.ReplaceAll(fmt.Sprint(h.List()), h.root, "")
+	const want = `{[upgrade] ["before-reboot.sh" (a hook is named before-reboot, reboot or upgrade) ` +
+		`"reboot" (the hook /etc/incusd/hooks/reboot is not an executable file)]}`
+	if got != want {
+		t.Errorf("the list is %s, want %s", got, want)
+	}
+}

@@ -51,6 +51,9 @@ type Registry struct {
 	// results has the operations whose retention is over, and resultBytes is their size.
 	results     map[string]*Op
 	resultBytes int
+	// work is in the order of Track. interruption is the cause of Interrupt, or nil.
+	work         []*tracked
+	interruption error
 }
 
 // New returns an empty registry. location names this member. publish is called at each change of an operation, in
@@ -74,6 +77,7 @@ type Op struct {
 	resources   map[string][]string
 	class       string
 	mayCancel   bool
+	isWork      bool // see Work
 	created     time.Time
 	cancel      context.CancelFunc
 	done        chan struct{} // closed when the operation has ended
@@ -96,12 +100,22 @@ type Op struct {
 // the daemon stops and has waited long enough. run must then return. Run fails with api.ShuttingDown after Shutdown
 // was called.
 func (r *Registry) Run(description string, resources map[string][]string, mayCancel bool, run func(ctx context.Context, op *Op) error) (*Op, error) {
-	return r.RunIn("", description, resources, mayCancel, run)
+	return r.RunSession("", description, resources, mayCancel, run)
 }
 
-// RunIn is Run for an operation on what is in a project. Clients that may use the project can see it.
+// RunIn is Run for an operation on what is in a project. Clients that may use the project can see it. It counts as Work,
+// and is refused during an interruption.
 func (r *Registry) RunIn(project, description string, resources map[string][]string, mayCancel bool, run func(ctx context.Context, op *Op) error) (*Op, error) {
-	return r.start(&Op{class: api.OperationClassTask, project: project, description: description, resources: resources, mayCancel: mayCancel}, run)
+	op := &Op{class: api.OperationClassTask, project: project, description: description, resources: resources, mayCancel: mayCancel}
+	op.isWork = true
+	return r.start(op, run)
+}
+
+// RunSession is RunIn for an operation that is no Work, such as a command that may never exit.
+func (r *Registry) RunSession(project, description string, resources map[string][]string, mayCancel bool,
+	run func(ctx context.Context, op *Op) error) (*Op, error) {
+	op := &Op{class: api.OperationClassTask, project: project, description: description, resources: resources, mayCancel: mayCancel}
+	return r.start(op, run)
 }
 
 // stateChanges has the descriptions of the operations that change the state of instances, by action.
@@ -142,11 +156,19 @@ func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*
 		cancel()
 		return nil, err
 	}
+	untrack := func() {}
+	if op.isWork {
+		ctx, untrack = r.Track(ctx, Work{Description: op.Describe()})
+	}
 	r.publish(op.project, op.API())
 	go func() {
 		defer r.running.Done()
 		defer cancel()
 		err := run(ctx, op)
+		if cause := context.Cause(ctx); errors.Is(err, context.Canceled) && cause != ctx.Err() { // Interrupt has ended it
+			err = cause
+		}
+		untrack()
 		r.countEnded(op)
 		op.finish(err)
 		op.end(err)
@@ -161,6 +183,9 @@ func (r *Registry) add(op *Op) error {
 	defer r.mu.Unlock()
 	if r.closed {
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
+	}
+	if op.isWork && r.interruption != nil {
+		return r.interruption
 	}
 	r.operations[op.id] = op
 	r.runningIn[op.project]++

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/config/schema"
 	"incusd/internal/controller"
 	"incusd/internal/controller/warnings"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
@@ -49,7 +50,7 @@ func (s *Service) Run(ctx context.Context) {
 			jobs.Want(ctx, pass, job, nil, func(ctx context.Context) (time.Time, error) { return s.backUpAll(ctx, subjects) })
 		}
 		if r, ok := view.DefaultBackupRepository(); ok && len(s.dueImages(view.View, r)) > 0 {
-			want(ctx, pass, jobs, r, "back up images", s.backUpDueImages)
+			s.want(ctx, pass, jobs, r, "back up images", s.backUpDueImages)
 		}
 		if !isCoordinator(view.View, s.cfg.Store.ID()) {
 			return nil
@@ -164,19 +165,24 @@ func (s *Service) backUpOnSchedule(ctx context.Context, r *state.BackupRepositor
 		return nil // the requested backup serves the schedule too
 	}
 	defer unlock()
+	ctx, end := s.cfg.Operations.Track(ctx, operations.Work{Description: "Scheduled backup of the " + p.String(), Scheduled: true})
+	defer end()
 	_, err := s.backUp(ctx, state.BackupRecord{BackupRepositoryRef: r.Ref(), Subject: p.ID, Scheduled: true}, ignoreProgress)
 	return err
 }
 
 // want starts work on a repository as a whole, unless it is running. A change of the settings, of the connection or of one of
 // the causes ends a backoff.
-func want(
+func (s *Service) want(
 	ctx context.Context, pass *controller.Pass, jobs *controller.Queue, r *state.BackupRepository, kind string,
 	work func(context.Context, state.BackupRepositoryRef, func(string)) error, causes ...any,
 ) {
 	job := controller.Job{Kind: kind, ID: r.Name}
 	version := fmt.Sprint(r.ID, r.Hash(), r.Connection.URL, r.Connection.Environment, causes)
 	jobs.Want(ctx, pass, job, version, func(ctx context.Context) (time.Time, error) {
+		description := fmt.Sprintf("Scheduled job %q of the repository %q", kind, r.Name)
+		ctx, end := s.cfg.Operations.Track(ctx, operations.Work{Description: description, Scheduled: true})
+		defer end()
 		err := work(ctx, r.Ref(), ignoreProgress)
 		if err == nil {
 			return time.Now().Add(time.Minute), nil
@@ -191,16 +197,16 @@ func (s *Service) coordinate(
 ) {
 	now := s.cfg.Now()
 	if len(lostImages(view)) > 0 {
-		want(ctx, pass, jobs, r, "restore images", s.restoreImages)
+		s.want(ctx, pass, jobs, r, "restore images", s.restoreImages)
 	}
 	if !r.Paused && !r.Inventoried && view.Has(state.FeatureBackupInventory) {
-		want(ctx, pass, jobs, r, "list the repository", s.takeInventory)
+		s.want(ctx, pass, jobs, r, "list the repository", s.takeInventory)
 	}
 	if !r.Paused && isStateDue(view, r, now) {
-		want(ctx, pass, jobs, r, "back up the cluster state", s.backUpState, view.Cluster().Revocations.Urgent)
+		s.want(ctx, pass, jobs, r, "back up the cluster state", s.backUpState, view.Cluster().Revocations.Urgent)
 	}
 	if !r.Paused && isDue(setting(r, schema.RepositoryMaintenance), r.ID, r.Maintenance.LastRun, now) {
-		want(ctx, pass, jobs, r, "maintain the repository", s.maintain)
+		s.want(ctx, pass, jobs, r, "maintain the repository", s.maintain)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"incusd/internal/host/restic"
 	"incusd/internal/host/storage"
 	"incusd/internal/peer"
+	"incusd/internal/server/operations"
 	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
@@ -71,6 +72,8 @@ type Config struct {
 	Refills   *refill.Service
 	Placement *placement.Service
 	Peer      peer.Transports
+	// Operations tracks the scheduled work.
+	Operations *operations.Registry
 	// WriteState writes a backup of the cluster state.
 	WriteState func(ctx context.Context, w io.Writer) error
 	// CarryRevocations removes the access from a backup of the cluster state that a later one no longer grants, and returns warnings.

@@ -14,6 +14,7 @@ import (
 	"incusd/internal/base/collect"
 	"incusd/internal/base/wait"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances"
 )
 
 const (
@@ -66,7 +67,7 @@ type drain struct {
 	// tried and moving are by instance ID.
 	tried  map[string]*attempt
 	moving map[string]bool
-	// lastMove is when the drain began, or a move last succeeded.
+	// lastMove is when the drain began, a move last succeeded, or the wait was last extended.
 	lastMove time.Time
 }
 
@@ -124,6 +125,7 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 	for {
 		left, done, err := d.pass(ctx, d.list(view.View, d.req.Member))
 		if err == nil && !done && (len(d.tried) > 0 || slices.ContainsFunc(left, step.waits)) {
+			d.extendWait(left)
 			wait.Sleep(ctx, passInterval)
 		}
 		if err == nil {
@@ -138,6 +140,18 @@ func (d *drain) moveAll(ctx context.Context) (left []step, err error) {
 			}
 			return left, cmp.Or(d.cfg.Failpoint.At(PointDrained), d.failure(view.View, left))
 		}
+	}
+}
+
+// extendWait restarts busyTimeout if instances are busy after a pass, and the request keeps waiting for them.
+func (d *drain) extendWait(left []step) {
+	view := d.cfg.Store.Local().View
+	busy := collect.Filter(d.list(view, d.req.Member), func(i *state.Instance) bool {
+		isWaiting := slices.ContainsFunc(left, func(st step) bool { return st.waits() && st.instance.ID == i.ID })
+		return isWaiting && view.BusyWith(i) != "" || d.tried[i.ID] != nil && d.tried[i.ID].busy
+	})
+	if len(busy) > 0 && d.req.AwaitBusy != nil && d.req.AwaitBusy(instances.Summarize(busy)) {
+		d.lastMove = time.Now()
 	}
 }
 

@@ -203,11 +203,12 @@ func isRestarting(view *state.View, i *state.Instance, err error) bool {
 	return true
 }
 
-// isBusy reports whether another operation on an instance explains the refusal of its move.
+// isBusy reports whether another operation on an instance or its volumes explains the refusal of its move.
 func (s *Service) isBusy(i *state.Instance, err error) bool {
 	view := s.cfg.Store.Local()
 	now, ok := view.Instance(i.ID)
-	return errors.Is(err, api.InstanceBusy) || ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
+	return errors.Is(err, api.InstanceBusy) || errors.Is(err, api.VolumeBusy) ||
+		ok && errors.Is(err, api.Conflict) && now.Operation().Kind == "" && view.BusyWith(now) != ""
 }
 
 // departure returns the move of an evacuated instance. The instance keeps an earlier origin until it returns there.

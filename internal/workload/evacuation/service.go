@@ -74,6 +74,9 @@ type Request struct {
 	Behalf http.Header
 	// Progress may be called from several goroutines.
 	Progress func(text string)
+	// AwaitBusy, if set, is called with the names of the instances that cannot move or stop because of another operation. For as
+	// long as it returns true, their wait has no timeout.
+	AwaitBusy func(names string) bool
 }
 
 // Evacuate takes a member out of service, and returns notes for the user. It blocks until the instances have moved, but not

@@ -71,6 +71,10 @@ func (s *Service) awaitStops(ctx context.Context, req Request, states States) er
 		if len(running) == 0 {
 			return ctx.Err()
 		}
+		busy := collect.Filter(running, func(i *state.Instance) bool { return s.cfg.Instances.IsBusy(i.ID) })
+		if len(busy) > 0 && req.AwaitBusy != nil && req.AwaitBusy(instances.Summarize(busy)) {
+			begun = time.Now() // their shutdown has yet to begin
+		}
 		timeout, kills := instances.EvacuationTimeout(view.View, running, req.KillAfter)
 		waited := time.Since(begun)
 		switch {

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 )
 
@@ -136,6 +137,8 @@ func (s *Service) keepUpdated(ctx context.Context) {
 }
 
 func (s *Service) updateOne(ctx context.Context, view *raftstore.View, i *state.Image) {
+	ctx, end := s.cfg.Operations.Track(ctx, operations.Work{Description: "Updating the image " + i.Fingerprint, Scheduled: true})
+	defer end()
 	refreshed, err := s.refresh(ctx, view, i, false, nil, func(string) {})
 	log := s.cfg.Log.With("project", i.Project, "fingerprint", i.Fingerprint, "server", i.Source.Server, "alias", i.Source.Alias)
 	switch {

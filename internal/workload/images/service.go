@@ -17,6 +17,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/operations"
 	"incusd/internal/state"
 	"incusd/internal/workload/images/oci"
 )
@@ -30,6 +31,8 @@ type Config struct {
 	DatabaseDir string
 	// Peer returns a transport to another member, for URLs of its address.
 	Peer peer.Transports
+	// Operations tracks the automatic updates; it may be nil.
+	Operations *operations.Registry
 	// Unpacked has what storage pools keep of the images; nil for nothing.
 	Unpacked Unpacked
 	// Architectures are those of programs that this host can run, the best one first. Agent is how it names itself to

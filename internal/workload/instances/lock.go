@@ -185,6 +185,12 @@ func (s *runnerSet) holder(id string) *operation {
 	return nil
 }
 
+// IsBusy reports whether a request holds an instance of this member for something other than its shutdown, as an export does.
+func (s *Service) IsBusy(id string) bool {
+	op := s.runners.holder(id)
+	return op != nil && !op.isBackground() && !op.halting.Load() && op.name != opStop
+}
+
 // yield reports whether a request waits for the lock. If so, the reconciliation is due again after that request.
 func (r *runner) yield() bool {
 	r.set.mu.Lock()

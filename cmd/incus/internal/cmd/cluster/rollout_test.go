@@ -58,7 +58,8 @@ func rebootPlan() api.RolloutPlan {
 		Action: api.RolloutReboot,
 		Members: []api.RolloutPlanMember{
 			{Name: "node2", Role: "voter", KeepsQuorum: true, PendingReboot: "a new kernel", Moves: moves},
-			{Name: "node1", Role: "leader", Stops: []api.RolloutInstance{{Project: "shop", Name: "db", Reason: "it has a GPU"}}},
+			{Name: "node1", Role: "leader", Stops: []api.RolloutInstance{{Project: "shop", Name: "db", Reason: "it has a GPU"}},
+				Hooks: []string{"before-reboot", "reboot"}, IgnoredFiles: []string{`"upgrade.sh" (misnamed)`}},
 		},
 		Broken: []api.RolloutInstance{{Project: "default", Name: "old", Reason: "it is not running"}},
 		Notes:  []string{"node3 is left out"},
@@ -69,6 +70,8 @@ const rebootPlanText = `1. node2 (voter): a new kernel; the quorum remains
    moves: c0, c1, c2, c3, c4, c5, c6, c7, %s to node3
 2. node1 (leader): no quorum without it
    stops: shop/db (it has a GPU)
+   hooks: before-reboot, reboot
+   will not run: "upgrade.sh" (misnamed)
 Already broken, and not awaited: old (it is not running)
 node3 is left out
 `

@@ -33,6 +33,12 @@ func printRolloutPlan(w io.Writer, plan *api.RolloutPlan, complete bool) {
 		printInstances(w, "   moves", m.Moves, complete)
 		printInstances(w, "   stops", m.Stops, complete)
 		printInstances(w, "   unprotected", m.Unprotected, complete)
+		if len(m.Hooks) > 0 {
+			fmt.Fprintf(w, "   hooks: %s\n", strings.Join(m.Hooks, ", "))
+		}
+		for _, file := range m.IgnoredFiles {
+			fmt.Fprintf(w, "   will not run: %s\n", table.Printable(file))
+		}
 	}
 	printInstances(w, "Already broken, and not awaited", plan.Broken, complete)
 	for _, note := range plan.Notes {

@@ -39,6 +39,8 @@ const plannedTurn = (m) =>
       ...instanceLines("Moves", "quiet", m.moves),
       ...instanceLines("Stops", "bad", m.stops),
       ...instanceLines("Unprotected", "doubt", m.unprotected),
+      ...(m.hooks ? [html`<span class="quiet">Hooks:</span> ${m.hooks.join(", ")}`] : []),
+      ...(m.ignored_files ?? []).map((file) => html`<span class="doubt">Will not run:</span> ${file}`),
     ])}</li>`;
 
 /**

@@ -93,7 +93,7 @@
  *   members: RolloutMember[]}} Rollout
  * @typedef {{project: string, name: string, target?: string, reason?: string}} RolloutInstance
  * @typedef {{name: string, role: string, pending_reboot?: string, keeps_quorum: boolean, moves?: RolloutInstance[],
- *   stops?: RolloutInstance[], unprotected?: RolloutInstance[]}} RolloutPlanMember
+ *   stops?: RolloutInstance[], unprotected?: RolloutInstance[], hooks?: string[], ignored_files?: string[]}} RolloutPlanMember
  * @typedef {{members: RolloutPlanMember[], broken?: RolloutInstance[], notes?: string[], outages?: string[],
  *   problems?: {message: string, hint?: string}[]}} RolloutPlan
  */
