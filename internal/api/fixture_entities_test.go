@@ -99,6 +99,8 @@ func (f fakeDrivers) State(name string) (*api.NetworkState, error) {
 	}
 	return &api.NetworkState{Addresses: []api.NetworkStateAddress{}, State: f.at()}, nil
 }
+func (fakeDrivers) HasNICs(string) bool { return false }
+
 func (f fakeDrivers) Leases(network.Network) ([]api.NetworkLease, error) {
 	return []api.NetworkLease{{Address: f.at()}, {Address: "gateway", Type: "gateway"}}, nil
 }

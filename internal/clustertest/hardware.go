@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 	"incusd/internal/host/network"
 	"incusd/internal/host/storage"
 	"incusd/internal/workload/acls/aclstest"
@@ -24,6 +25,8 @@ type Hardware struct {
 	ACLs     aclstest.Host
 	// PoolQueries counts the calls of PoolResources.
 	PoolQueries atomic.Int64
+	// Plugged has the names of the bridges that have NICs.
+	Plugged lock.Map[bool]
 
 	mu      sync.Mutex
 	made    map[string]map[string]string // configuration, by "storage-pool NAME", …
@@ -309,6 +312,9 @@ func (h *Hardware) Update(_ context.Context, before, next network.Network) error
 }
 
 func (h *Hardware) Delete(_ context.Context, n network.Network) error { return h.delete(netLink(n)) }
+
+// HasNICs reports what a test has put into Plugged.
+func (h *Hardware) HasNICs(name string) bool { return h.Plugged.Get(name) }
 
 func (h *Hardware) Interfaces() ([]api.Network, error) { return nil, nil }
 

@@ -130,6 +130,8 @@ type Resource struct {
 	Used bool `json:"used,omitempty"`
 	// Retention applies once Owner is a former local database. It is recorded before the local database is replaced.
 	Retention Retention `json:"fate,omitempty"`
+	// ReservedFor is the ID of the row to which a join has failed to transfer this network. Its namesake must not take it over.
+	ReservedFor string `json:"reserved_for,omitempty"`
 }
 
 // A Retention says what happens to an entity of a former local database. With the zero value, it is removed unless it holds data.

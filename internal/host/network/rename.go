@@ -19,16 +19,24 @@ import (
 // repeated after a crash, and a rename in the opposite direction undoes it.
 
 // nicsToRename returns the NICs on a bridge that changes its name, under either name, sorted by container.
-func (m *Manager) nicsToRename(from, to Network) (records []nicRecord) {
+func (m *Manager) nicsToRename(from, to Network) []nicRecord {
 	if from.Name == to.Name || !TraitsOf(from.Type).OwnsBridge {
 		return nil
 	}
+	return m.nicsOn(from.Name, to.Name)
+}
+
+// HasNICs reports whether a container's NIC is plugged into the bridge with that name.
+func (m *Manager) HasNICs(name string) bool { return len(m.nicsOn(name)) > 0 }
+
+// nicsOn returns the plugged NICs that have one of the parents, sorted by container.
+func (m *Manager) nicsOn(parents ...string) (records []nicRecord) {
 	containers, _ := os.ReadDir(m.nicDir("")) // it is missing until the first NIC is plugged
 	for _, container := range containers {
 		devices, _ := m.plugged(container.Name()) // it may just have been unplugged
 		for _, device := range devices {
 			record, _, _ := m.readNICRecord(container.Name(), device)
-			if record.NIC.Parent == from.Name || record.NIC.Parent == to.Name {
+			if slices.Contains(parents, record.NIC.Parent) {
 				records = append(records, record)
 			}
 		}

@@ -41,6 +41,9 @@ func TestRenameKeepsPluggedNICs(t *testing.T) {
 			if port, _ := find(plugged.HostName); !isPortOf(port, to.Name) || port.Attrs().MasterIndex != link.Attrs().Index {
 				t.Error("the NIC has lost its bridge")
 			}
+			if m.HasNICs(from.Name) || !m.HasNICs(to.Name) {
+				t.Error("the NIC's record has the old parent")
+			}
 			if hosts, err := m.pluggedHosts(to.Name); !hosts["10.77.0.9"] {
 				t.Errorf("dnsmasq knows %v: %v", hosts, err)
 			}

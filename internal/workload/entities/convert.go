@@ -8,6 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/host/network"
 	"incusd/internal/localstore"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
@@ -64,15 +65,45 @@ func (b *Builder) Convert(ctx context.Context, view *raftstore.View, self string
 			continue
 		}
 		var err error
-		if row, exists := view.Entity(c.To); c.To == "" {
+		row, exists := view.Entity(c.To)
+		hasRow := exists && !row.Deleting && row.Members[self].Status != ""
+		if c.To == "" {
 			_, err = m.setFate(n, "") // it is removed only if it has no data
-		} else if exists && !row.Deleting && row.Members[self].Status != "" {
+		} else if hasRow {
 			err = m.convert(ctx, n, goalOf(row, row.Members[self], self))
 		}
-		if err != nil && n.Kind == state.EntityNetwork { // the applier tries again, and reports the failure
-			b.applier.env.Log.Warn("cannot give a network the cluster's configuration", "name", n.Name, "err", err)
-		} else if err != nil {
+		if n.Kind == state.EntityNetwork && (err != nil || !hasRow) {
+			if err != nil { // the applier tries again, and reports the failure
+				b.applier.env.Log.Warn("cannot give a network the cluster's configuration", "name", n.Name, "err", err)
+			}
+			n.ReservedFor = c.To
+			err = m.cfg.Records.SetResource(n)
+		}
+		if err != nil {
 			return fmt.Errorf("%s %q: %w", kindText(n.Kind), n.Name, err)
+		}
+	}
+	return nil
+}
+
+// A reservedError says that a network must wait for its name, which a bridge of the joined server still has.
+type reservedError struct{ error }
+
+func (e reservedError) Unwrap() error { return e.error }
+
+// checkUnreserved fails with a reservedError if creating n would take over a bridge that Convert has left under its old name. A bridge
+// with a row keeps that name until it is renamed. One without a row keeps it while its containers need its subnets.
+func (m *Machine) checkUnreserved(n localstore.Resource) error {
+	for _, old := range m.cfg.Records.ResourcesNamed(n.Kind, n.Name) {
+		if old.ReservedFor == "" || old.ReservedFor == n.ID {
+			continue
+		}
+		refusal := api.Errorf(api.InUse, "this server's own bridge still has the name %q, since the join has failed for it", n.Name)
+		if old.Owner == n.Owner {
+			return reservedError{refusal.WithHint("see incus warning list for the network that has failed, and repair or delete it")}
+		}
+		if network.AddsSubnets(networkFrom(n), networkFrom(old)) && m.cfg.Network.HasNICs(old.Name) {
+			return reservedError{refusal.WithHint("stop its containers; incus admin recover imports those that the cluster lacks")}
 		}
 	}
 	return nil

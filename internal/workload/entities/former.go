@@ -49,6 +49,9 @@ func (m *Machine) adopt(g goal) error {
 		n.Mark, n.Used = poolFrom(n).Owner, true
 	}
 	n.Owner, n.Retention, n.Revision = g.Member, "", 0 // revisions of different databases are not comparable
+	if n.Name == g.Name {
+		n.ReservedFor = ""
+	}
 	if g.matches(n) {
 		n.Revision = g.Revision
 	}

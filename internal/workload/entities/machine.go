@@ -70,6 +70,7 @@ type NetworkDrivers interface {
 	Start(ctx context.Context, n network.Network) error
 	Update(ctx context.Context, before, next network.Network) error
 	Delete(ctx context.Context, n network.Network) error
+	HasNICs(name string) bool
 	Interfaces() ([]api.Network, error)
 	State(name string) (*api.NetworkState, error)
 	Leases(n network.Network) ([]api.NetworkLease, error)
@@ -145,6 +146,9 @@ func (m *Machine) create(ctx context.Context, g goal) (localstore.Resource, erro
 		if err := m.clear(ctx, old); err != nil {
 			return n, fmt.Errorf("clean up after an earlier attempt: %w", err)
 		}
+	}
+	if err := m.checkUnreserved(n); err != nil {
+		return n, err
 	}
 	if err := m.supersede(ctx, n); err != nil {
 		return n, err

@@ -213,7 +213,7 @@ func (a *Applier) settle(ctx context.Context, s step, made localstore.Resource, 
 // without the network, the other members keep the change, and this member retries automatically.
 func (a *Applier) failed(s step, why error) outcome {
 	report := state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(why)}
-	leftByJoin := s.do == doCreate && isLeftByJoin(s.row, s.part)
+	leftByJoin := s.do == doCreate && (isLeftByJoin(s.row, s.part) || errors.As(why, new(reservedError)))
 	waits := leftByJoin || s.do == doChange && errors.Is(why, api.Unavailable) || s.do == doCreate && s.part.Mark != ""
 	if waits && !s.row.AwaitsMember(s.goal.Member) {
 		report.Status = state.EntityUnavailable

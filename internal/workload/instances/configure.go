@@ -168,6 +168,9 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	if container.NICs, err = spec.RuntimeNICs(view, i, reject); err != nil {
 		return err
 	}
+	if err := r.checkBridgeNames(view, i, reject); err != nil {
+		return err
+	}
 	if err := r.cfg.Proxies.Check(r.id, spec.Proxies(view, i), required); err != nil {
 		return err
 	}

@@ -3,9 +3,11 @@ package instances
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 
 	"incusd/internal/host/network"
+	"incusd/internal/state"
 	"incusd/internal/workload/instances/spec"
 )
 
@@ -61,4 +63,24 @@ func (h hotplug) Adjust(ctx context.Context, to string) error {
 		return errors.New("the interface cannot be changed while the container holds it: restart the container")
 	}
 	return err
+}
+
+// checkBridgeNames rejects the NICs whose bridge a join has not yet renamed on this host. They stay as they are, since replacing them
+// would fail, and leave the container with an interface that has no address.
+func (r *runner) checkBridgeNames(view *state.View, i *state.Instance, reject func(device string, err error) error) error {
+	_, devices := view.Expand(i)
+	for name, device := range devices {
+		bridge := view.BridgeOf(i.Project, device)
+		if bridge == nil || bridge.Members[i.MemberID].Status == state.EntityCreated {
+			continue
+		}
+		plugged, _, err := r.cfg.NICs.PluggedHost(i.ID, name)
+		if err != nil || plugged.NetworkID != bridge.ID || plugged.Network == bridge.Name {
+			continue
+		}
+		if err := reject(name, fmt.Errorf("the bridge of network %q still has the name %q", bridge.Name, plugged.Network)); err != nil {
+			return err
+		}
+	}
+	return nil
 }

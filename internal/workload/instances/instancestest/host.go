@@ -319,6 +319,12 @@ func (m *Host) Change(_ context.Context, s runtime.Spec, _ func(string) bool, mi
 	isMissing := func(mount runtime.Mount) bool { return missing[mount.Device] != nil }
 	kept := slices.DeleteFunc(slices.Clone(c.spec.Mounts), func(mount runtime.Mount) bool { return !isMissing(mount) })
 	s.Mounts = append(slices.DeleteFunc(s.Mounts, isMissing), kept...)
+	for n, nic := range s.NICs {
+		old := slices.IndexFunc(c.spec.NICs, func(old runtime.NIC) bool { return old.Device == nic.Device })
+		if old >= 0 && missing[nic.Device] != nil {
+			s.NICs[n] = c.spec.NICs[old]
+		}
+	}
 	s.Application = c.spec.Application
 	c.spec = s
 	return nil
