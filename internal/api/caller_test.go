@@ -273,6 +273,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/instances/copy/{id}":            Member,
 	"POST /internal/volumes/copy/{id}":              Member,
 	"GET /internal/networks/subnet-check":           Member,
+	"POST /internal/networks/gateway-probe":         Member,
 	"GET /internal/volumes/states":                  Member,
 	"POST /internal/moves/check":                    Member,
 	"POST /internal/moves/checks":                   Member,

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"incusd/internal/cluster/mesh"
@@ -90,6 +91,8 @@ type Config struct {
 	CheckSubnets func(ctx context.Context, before, next network.Network) (overlaps []string, err error)
 	// Routes is network.Routes. CheckSubnets requires it.
 	Routes func() ([]network.Route, error)
+	// ProbeGateways is network.ProbeGateways. Only the plan of a join calls it.
+	ProbeGateways func(ctx context.Context, gateways []netip.Addr) []netip.Addr
 	// Failover answers the guards of members.
 	Failover *failover.Holder
 	// Exports exports and imports instances and volumes. StoredBackups has the archives that this member keeps.

@@ -402,7 +402,8 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
-		Exports: exports.New(exports.Config{}), StoredBackups: exports.OpenStore(exports.StoreConfig{Dir: t.TempDir()}),
+		ProbeGateways: func(context.Context, []netip.Addr) []netip.Addr { return nil },
+		Exports:       exports.New(exports.Config{}), StoredBackups: exports.OpenStore(exports.StoreConfig{Dir: t.TempDir()}),
 		Instances: containers, VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuator, Mesh: mesh.New(mesh.Config{Env: env, Peer: b.peer}),
 		Rollouts: rollout.New(rollout.Config{

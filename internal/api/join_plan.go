@@ -1,17 +1,22 @@
 package api
 
 import (
+	"context"
 	"encoding/base64"
 	"errors"
 	"io"
 	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/google/uuid"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/cluster/join"
 	"incusd/internal/cluster/merge"
+	"incusd/internal/host/network"
+	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/shared/bounded"
 	"incusd/internal/state"
@@ -67,7 +72,10 @@ func (s *Server) joinPlan(c *call) (reply, error) {
 	req.MemberID, req.Name = uuid.NewString(), report.Name
 	plan := merge.NewPlan(&req.Inventory, view.View, req.Request)
 	s.checkImportedSubnets(c, view, plan)
-	return reply{metadata: plan.JoinPlan}, nil
+	if !report.Witness { // a witness's token admits no data, so it must cause no probe
+		plan.Exported.Judge(&plan.JoinPlan, "this server", s.probeFromMembers(c.Context(), view, plan.Exported.Gateways()))
+	}
+	return reply{metadata: join.PlanResponse{JoinPlan: plan.JoinPlan, Received: plan.Received}}, nil
 }
 
 func readPlanRequest(c *call) (*join.PlanRequest, error) {
@@ -99,4 +107,28 @@ func (s *Server) checkImportedSubnets(c *call, view *raftstore.View, plan *merge
 			}
 		}
 	}
+}
+
+// postGatewayProbe is where a member says which gateways of a joining server's bridges its host reaches.
+var postGatewayProbe = peer.Post[[]netip.Addr, []netip.Addr]("/internal/networks/gateway-probe")
+
+// gatewayProbePost answers probeFromMembers: POST /internal/networks/gateway-probe.
+func (s *Server) gatewayProbePost(c *call, gateways []netip.Addr) ([]netip.Addr, error) {
+	return s.cfg.ProbeGateways(c.Context(), gateways), nil
+}
+
+// probeFromMembers returns the gateways that each member reaches, by its name. A witness gets no bridge, and is not asked.
+func (s *Server) probeFromMembers(ctx context.Context, view *raftstore.View, gateways []netip.Addr) map[string][]netip.Addr {
+	if len(gateways) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, network.ProbeTimeout+subnetCheckTimeout)
+	defer cancel()
+	members := collect.Filter(view.Members(), func(m *state.Member) bool { return !m.Witness })
+	local := func() ([]netip.Addr, error) { return s.cfg.ProbeGateways(ctx, gateways), nil }
+	reached := map[string][]netip.Addr{}
+	for _, result := range postGatewayProbe.CallEach(ctx, s.cfg.Peer, members, gateways, s.cfg.Store.ID(), local) {
+		reached[result.Member.Name] = result.Value // a member that is offline, or of an older version, proves nothing
+	}
+	return reached
 }

@@ -318,6 +318,7 @@ func routeTable() []Route {
 		serve(history.Endpoint, anyMember, (*Server).historyPart),
 		{"POST", transferconn.InstancePath + "{id}", Member, anyMember, withBody((*Server).instanceSend)},
 		serve(getSubnetVerdict, anyMember, (*Server).subnetCheckGet),
+		serve(postGatewayProbe, anyMember, (*Server).gatewayProbePost),
 		serve(getVolumeStates, anyMember, (*Server).volumeStatesGet),
 		{"POST", transferconn.VolumePath + "{id}", Member, anyMember, withBody((*Server).volumeSend)},
 		{"POST", replication.RoundPath, Member, longRunning, withBody((*Server).replicaRound)},

@@ -25,6 +25,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/internal/base/lock"
 	"incusd/internal/daemon"
 	"incusd/internal/host/restic/restictest"
 	"incusd/internal/host/storage"
@@ -82,6 +83,8 @@ type Server struct {
 	WireGuard WireGuard
 	// HostProblems, if set, is the result of the checks of its host.
 	HostProblems atomic.Pointer[[]api.HostProblem]
+	// Reaches has the addresses of other hosts' bridges that answer a probe of its host.
+	Reaches lock.Map[bool]
 	// BeforeSend, if set, may inspect or change each round that the server sends from its real pools.
 	BeforeSend atomic.Pointer[func(*storage.Outgoing)]
 	// exists ends with the test, after the daemon has stopped.

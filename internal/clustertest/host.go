@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/base/durable/reserve"
 	"incusd/internal/daemon"
 	"incusd/internal/host/hardware"
@@ -42,6 +43,9 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 			return *cmp.Or(s.HostProblems.Load(), new([]api.HostProblem))
 		},
 
+		ProbeGateways: func(_ context.Context, gateways []netip.Addr) []netip.Addr {
+			return collect.Filter(gateways, func(gateway netip.Addr) bool { return s.Reaches.Get(gateway.String()) })
+		},
 		Counters: func() (hardware.Counters, error) { return hardware.Counters{Memory: 1 << 30}, nil },
 		ContainerCounters: func(id string) (hardware.Counters, bool) {
 			now, err := s.Containers.State(id)

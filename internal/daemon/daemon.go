@@ -458,6 +458,7 @@ func (d *Daemon) buildServices() error {
 		Mesh:            d.mesh,
 		CheckSubnets:    d.checkSubnets,
 		Routes:          d.host.Routes,
+		ProbeGateways:   d.host.ProbeGateways,
 		Failover:        d.failover.Holder,
 		Resources:       hardware.Read,
 		StorageDrivers:  d.host.Pools.Supported,

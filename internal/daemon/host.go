@@ -57,6 +57,8 @@ type Host struct {
 	CheckSubnets func(before, next network.Network, peers []network.Peer) (overlaps []string, err error)
 	Routes       func() ([]network.Route, error)
 	FindOverlaps func(networks []network.Network, peers []network.Peer) ([]network.Overlap, error)
+	// ProbeGateways is network.ProbeGateways.
+	ProbeGateways func(ctx context.Context, gateways []netip.Addr) []netip.Addr
 
 	Runtime instances.Runtime
 	// LXCVersion is "" on a host without LXC.
@@ -147,27 +149,28 @@ func (d *Daemon) openHost() *Host {
 		},
 	})
 	return &Host{
-		Pools:        pools,
-		Volumes:      pools,
-		Networks:     networks,
-		NICs:         networks,
-		ACLs:         networks,
-		Mesh:         wireguard.New(paths.Dir, networks.SetChain),
-		Forwards:     forwards.Kernel{Manager: networks},
-		Addresses:    network.HostAddresses,
-		CheckSubnets: network.CheckSubnets,
-		Routes:       network.Routes,
-		FindOverlaps: networks.FindOverlaps,
-		Runtime:      containers,
-		LXCVersion:   lxc,
-		Proxies:      proxies,
-		ServeGuests:  func() { d.serveGuests(containers) },
-		GuestDir:     paths.guest(),
-		Guard:        &guard.Process{Dir: paths.Failover(), Containers: paths.containers()},
-		Restic:       restic.New(restic.Config{Dir: paths.restic(), Log: d.log}),
-		Hooks:        hooks.New(paths.Dir, paths.hookRuns()),
-		Memory:       hardware.Memory,
-		Check:        hostcheck.New(containers.Check, networks, networks.LinkCache()).Check,
+		Pools:         pools,
+		Volumes:       pools,
+		Networks:      networks,
+		NICs:          networks,
+		ACLs:          networks,
+		Mesh:          wireguard.New(paths.Dir, networks.SetChain),
+		Forwards:      forwards.Kernel{Manager: networks},
+		Addresses:     network.HostAddresses,
+		CheckSubnets:  network.CheckSubnets,
+		Routes:        network.Routes,
+		ProbeGateways: network.ProbeGateways,
+		FindOverlaps:  networks.FindOverlaps,
+		Runtime:       containers,
+		LXCVersion:    lxc,
+		Proxies:       proxies,
+		ServeGuests:   func() { d.serveGuests(containers) },
+		GuestDir:      paths.guest(),
+		Guard:         &guard.Process{Dir: paths.Failover(), Containers: paths.containers()},
+		Restic:        restic.New(restic.Config{Dir: paths.restic(), Log: d.log}),
+		Hooks:         hooks.New(paths.Dir, paths.hookRuns()),
+		Memory:        hardware.Memory,
+		Check:         hostcheck.New(containers.Check, networks, networks.LinkCache()).Check,
 
 		Counters:          hardware.ReadCounters,
 		ContainerCounters: containers.Counters,

@@ -13,7 +13,7 @@ import (
 func (d *Daemon) newImporter() *merge.Importer {
 	return merge.NewImporter(merge.Config{
 		Env: d.env, Freezer: d.current, Local: d.local, Builder: d.builder, Entities: d.entities, RunningTask: d.runningTask,
-		Dir: d.cfg.Paths.Dir, Routes: d.host.Routes,
+		Dir: d.cfg.Paths.Dir, Routes: d.host.Routes, ProbeGateways: d.host.ProbeGateways,
 		PIDOf: func(id string) (int, error) {
 			now, err := d.host.Runtime.State(id)
 			return now.PID, err

@@ -33,7 +33,7 @@ func (s *system) joinWithData(ctx context.Context) error {
 	}
 	setup := [][]string{
 		{"storage", "create", "dir", "dir"},
-		{"network", "create", "own", "ipv4.address=10.204.0.1/16", "ipv4.nat=true", "ipv6.address=none"},
+		{"network", "create", "own", "ipv4.address=10.204.0.1/16", "ipv6.address=none"},
 		{"profile", "device", "add", "default", "root", "disk", "path=/", "pool=dir"},
 		{"profile", "device", "add", "default", "eth0", "nic", "network=own"},
 		{"image", "import", filepath.Join(s.dir, "dhcp.tar"), "--alias", "dhcp"},

@@ -104,8 +104,7 @@ func TestContainersKeepRunningThroughAJoin(t *testing.T) {
 			one.incus("launch", "debian/13", "theirs", "-d", "eth0,ipv4.address=10.9.0.5")
 			two.incus("image", "import", servers.TinyImage(t), "--alias", "debian/13")
 			two.sh("pool=default keys="+highLeases+"; "+fmt.Sprintf(setup, driver, size)+`
-				incus network create own ipv4.address=10.8.0.1/24 ipv4.nat=true ipv6.address=none
-				incus launch debian/13 web; incus launch debian/13 other -n own`, "")
+				incus network create own ipv4.address=10.8.0.1/24 ipv6.address=none; incus launch debian/13 web; incus launch debian/13 other -n own`, "")
 			two.fillServer()
 			two.await("incus list --all-projects -f csv -c 4 | grep -c ^10", "^4$")
 			const running = `incus list --all-projects -f csv -c np4 | grep -v ^theirs; incus exec web -- busybox grep /data /proc/self/mountinfo | cut -d' ' -f1`
@@ -203,6 +202,32 @@ func TestDefaultBridgesMergeWithoutARestart(t *testing.T) {
 			one.await("incus warning list -f csv | grep -c incusbr || true", "^0$")
 		})
 	}
+}
+
+// Only the LAN's router has a route to the subnet, so no server's route table shows it.
+func TestJoinCapturesNoSubnetThatTheRouterRoutes(t *testing.T) {
+	m := newManual(t, "").image()
+	defer m.deleteContainers()
+	one, two, router := m.inUse("server1", ""), m.inUse("server2", ""), m.attach("router", "192.0.2.250")
+	router.sh("echo 1 >/proc/sys/net/ipv4/ip_forward", "")
+	one.sh("incus cluster enable server1; ip route replace default via 192.0.2.250", "")
+	two.sh(`ip route replace default via 192.0.2.250; incus network create srvbr0 ipv4.address=10.66.0.1/24 ipv6.address=none
+		incus delete -f web; incus launch debian/13 db -n srvbr0`, "")
+	theirs := one.sh("incus network get incusbr0 ipv4.address | cut -d. -f1-3", "") + ".0/24"
+	token := one.token("server2")
+	preseed := fmt.Sprintf("cluster: {enabled: true, server_address: 192.0.2.102, cluster_token: %s, keep_data: true}", token)
+
+	router.sh("ip route add 10.66.0.0/24 via 192.0.2.102; ip route add "+theirs+" via 192.0.2.101", "")
+	refusal := two.refused(preseed, "admin", "init", "--preseed")
+	for _, want := range []string{`"srvbr0" is reachable from server1`, `"incusbr0" is reachable from this server`} {
+		if !strings.Contains(refusal, want) {
+			t.Errorf("the refusal is: %s", refusal)
+		}
+	}
+
+	router.sh("ip route delete 10.66.0.0/24; ip route delete "+theirs, "")
+	two.sh("echo '"+preseed+"' | incus admin init --preseed 2>&1", `10.66.0.0/24 of this server's network "srvbr0" has no NAT`)
+	one.sh("incus list ^db -f csv -c s", "^RUNNING$")
 }
 
 // The import begins after the activation, from which the members know the server by another address in the mesh.

@@ -15,6 +15,7 @@ import (
 // Data prepares the import of this server's instances and volumes; *merge.Importer implements it.
 type Data interface {
 	Inventory(ctx context.Context) (*merge.Inventory, error)
+	CheckReceived(ctx context.Context, plan *api.JoinPlan, received merge.Exposures)
 	Prepare(ctx context.Context, cluster *state.View, req merge.Request) (*merge.Plan, error)
 }
 
@@ -40,12 +41,14 @@ func (a *attempt) askForPlan(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	a.plan, err = a.found.Load().Plan(ctx, a.joinRequest(), PlanRequest{Request: a.mergeRequest(""), Inventory: *own})
+	answer, err := a.found.Load().Plan(ctx, a.joinRequest(), PlanRequest{Request: a.mergeRequest(""), Inventory: *own})
 	if errors.Is(err, api.NotFound) {
 		return errOldCluster()
 	} else if err != nil {
 		return fmt.Errorf("plan the import: %w", err)
 	}
+	a.plan = answer.JoinPlan
+	a.cfg.Data.CheckReceived(ctx, &a.plan, answer.Received)
 	return nil
 }
 

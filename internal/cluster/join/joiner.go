@@ -59,7 +59,7 @@ const (
 type Cluster interface {
 	Preflight(ctx context.Context, req api.JoinRequest) (*api.JoinReport, error)
 	// Plan needs the same credentials as Preflight.
-	Plan(ctx context.Context, credentials api.JoinRequest, req PlanRequest) (api.JoinPlan, error)
+	Plan(ctx context.Context, credentials api.JoinRequest, req PlanRequest) (PlanResponse, error)
 	Claim(ctx context.Context, req api.CertificatesPost) error
 	Admit(ctx context.Context, req membership.AdmitRequest) (*membership.Admission, error)
 	Abort(ctx context.Context, id string) (state.AbortResult, error)

@@ -34,10 +34,16 @@ const HeaderRequest = "X-Incus-Join"
 // MaxPlanRequest limits a PlanRequest, in bytes of JSON.
 const MaxPlanRequest = 64 << 20
 
-// A PlanRequest is the body of POST /internal/cluster/join/plan. The response is an api.JoinPlan.
+// A PlanRequest is the body of POST /internal/cluster/join/plan.
 type PlanRequest struct {
 	merge.Request
 	Inventory merge.Inventory `json:"inventory"`
+}
+
+// A PlanResponse answers a PlanRequest. Received is merge.Plan.Received, which only the joining server can probe.
+type PlanResponse struct {
+	api.JoinPlan
+	Received merge.Exposures `json:"received,omitempty"`
 }
 
 // ErrTooManyObjects returns the refusal of a PlanRequest that is too large.
@@ -46,7 +52,7 @@ func ErrTooManyObjects() error {
 		WithHint("delete old snapshots, or move some instances into the cluster first: incus move NAME REMOTE:")
 }
 
-func (c *remote) Plan(ctx context.Context, credentials api.JoinRequest, req PlanRequest) (plan api.JoinPlan, err error) {
+func (c *remote) Plan(ctx context.Context, credentials api.JoinRequest, req PlanRequest) (plan PlanResponse, err error) {
 	header, err := json.Marshal(credentials)
 	if err != nil {
 		return plan, err

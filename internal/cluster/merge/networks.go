@@ -81,7 +81,6 @@ func (p *planner) importNetwork(r ref, own *state.Entity, needs []string) {
 		return
 	}
 	p.checkUsable(own)
-	p.checkExported(r, own)
 	if slices.Contains(p.own.Interfaces, own.Name) {
 		p.conflict(r, api.Errorf(api.Conflict, "this server has an interface %q", own.Name).WithHint("%s", r.renameHint("NAME")))
 	}
@@ -101,6 +100,7 @@ func (p *planner) importNetwork(r ref, own *state.Entity, needs []string) {
 		Config: own.Config, CreatedAt: own.CreatedAt, MemberConfig: own.Members[p.own.MemberID].Config,
 	}})
 	p.plan.Conversions = append(p.plan.Conversions, entities.Conversion{From: own.ID, To: own.ID})
+	p.listExported(r)
 	if own.Name == r.name {
 		p.describe(r, "is created on all members")
 		return

@@ -33,6 +33,10 @@ type Plan struct {
 	Conversions []entities.Conversion `json:"conversions"`
 	// Restarting has the IDs of the instances that restart if they run. Convert adds the process IDs of their containers.
 	Restarting map[string]int `json:"restarting"`
+	// Exported has subnets of the server that the members get, and Received those of the cluster that the server gets. The summary
+	// lacks their conflicts and warnings until the preflight has probed them, and has called Exposures.Judge.
+	Exported Exposures `json:"-"`
+	Received Exposures `json:"-"`
 }
 
 // A Step imports one object.

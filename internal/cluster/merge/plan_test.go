@@ -383,15 +383,20 @@ func TestBridgeCapturesNoSubnetOfTheOtherSide(t *testing.T) {
 	for name, c := range map[string]struct {
 		keys   config
 		unused bool
-		want   string
+		// conflict is the subnet that the plan refuses if all probes succeed, and warning the one that it names if none does.
+		conflict, warning string
 	}{
-		"NAT":            {keys: config{}},
-		"routed":         {keys: config{"ipv4.nat": "false"}, want: "may route 10.66.0.0/24"},
-		"routed IPv6":    {keys: config{"ipv6.address": "2001:db8::1/64", "ipv6.nat": "false"}, want: "may route 2001:db8::/64"},
-		"further routes": {keys: config{"ipv4.routes": "198.51.100.0/28"}, want: "may route 198.51.100.0/28"},
-		"unused":         {keys: config{"ipv4.nat": "false"}, unused: true},
-		"not forwarded":  {keys: config{"ipv4.nat": "false", "ipv4.routing": "false"}},
-		"overlay":        {keys: config{"ipv4.nat": "false", "bridge.mode": "overlay"}},
+		"NAT":    {keys: config{"ipv4.nat": "true"}, conflict: "10.66.0.0/24"},
+		"no NAT": {conflict: "10.66.0.0/24", warning: "10.66.0.0/24"},
+		"IPv6": {
+			keys: config{"ipv4.nat": "true", "ipv6.address": "2001:db8::1/64"}, conflict: "2001:db8::/64", warning: "2001:db8::/64",
+		},
+		"further routes": {
+			keys: config{"ipv4.nat": "true", "ipv4.routes": "198.51.100.0/28"}, conflict: "10.66.0.0/24", warning: "198.51.100.0/28",
+		},
+		"unused":        {unused: true},
+		"not forwarded": {keys: config{"ipv4.routing": "false"}},
+		"overlay":       {keys: config{"bridge.mode": "overlay"}},
 	} {
 		for _, side := range []string{"server", "cluster", "both"} {
 			cluster, server := newPair(t)
@@ -402,11 +407,18 @@ func TestBridgeCapturesNoSubnetOfTheOtherSide(t *testing.T) {
 					w.instance(state.Instance{Name: "db-" + w.member, Devices: devices{"eth0": nicOn("srvbr0")}})
 				}
 			}
-			plan := planFor(server.inventory(), cluster, Request{})
-			got, isRefused := summary(plan), c.want != "" && side != "both"
-			hasRemedy := strings.Contains(got, c.want) && strings.Contains(got, "srvbr0 bridge.mode=overlay")
-			if isRefused != (len(plan.Conflicts) > 0) || isRefused && !hasRemedy {
-				t.Errorf("%s on %s:\n%s", name, side, got)
+			for isRouted, want := range map[bool]string{true: c.conflict, false: c.warning} {
+				plan := planFor(server.inventory(), cluster, Request{})
+				exposures, reached := slices.Concat(plan.Exported, plan.Received), map[string][]netip.Addr{}
+				if isRouted {
+					reached["server1"] = exposures.Gateways()
+				}
+				exposures.Judge(&plan.JoinPlan, side, reached)
+				got, isNamed := summary(plan), want != "" && side != "both"
+				hasRemedy := strings.Contains(got, "The subnet "+want) && strings.Contains(got, "srvbr0 bridge.mode=overlay")
+				if isNamed != hasRemedy || (isNamed && isRouted) != (len(plan.Conflicts) > 0) {
+					t.Errorf("%s on %s, routed %t:\n%s", name, side, isRouted, got)
+				}
 			}
 		}
 	}

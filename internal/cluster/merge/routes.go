@@ -2,6 +2,8 @@ package merge
 
 import (
 	"fmt"
+	"net/netip"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/base/collect"
@@ -10,28 +12,54 @@ import (
 )
 
 // A bridge that is created on a host takes over that host's traffic to its subnets. Each side's route table shows some of the
-// routes that would be lost. The others lead through the LAN's router, and only the bridge's own keys suggest them.
+// routes that would be lost. The others lead through the LAN's router, and only a probe of the bridge's gateway shows them.
+
+// Exposures are subnets of bridges in use that the other side of a join may reach through the LAN.
+type Exposures []network.Exposure
+
+// Gateways returns the addresses that the other side must probe.
+func (all Exposures) Gateways() []netip.Addr {
+	return collect.Filter(collect.Map(all, func(e network.Exposure) netip.Addr { return e.Gateway }), netip.Addr.IsValid)
+}
+
+// Judge adds a conflict to plan for each subnet whose gateway a host has reached, and a warning for each other one without NAT.
+// reached has the results of the probes by the host's name. owner is the side that has the bridges, such as "the cluster".
+func (all Exposures) Judge(plan *api.JoinPlan, owner string, reached map[string][]netip.Addr) {
+	for _, e := range all {
+		var hosts []string
+		for host, gateways := range reached {
+			if slices.Contains(gateways, e.Gateway) {
+				hosts = append(hosts, host)
+			}
+		}
+		slices.Sort(hosts)
+		subject := fmt.Sprintf("The subnet %s of %s's network %q", e.Subnet, owner, e.Network)
+		remedy := fmt.Sprintf("first run on %s: incus network set %s bridge.mode=overlay", owner, e.Network)
+		if len(hosts) > 0 {
+			conflict := api.Errorf(api.Conflict, "%s is reachable from %s, where a new bridge would capture that traffic",
+				subject, enumerate(hosts)).
+				WithHint("to keep its containers reachable, %s; if %s belongs to another host, give the network another subnet",
+					remedy, e.Gateway)
+			plan.Conflicts = append(plan.Conflicts, *conflict)
+		} else if !e.HasNAT {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s has no NAT, and each member gets its own bridge for it. "+
+				"If other members must reach its containers, %s", subject, remedy))
+		}
+	}
+}
 
 func networkFrom(e *state.Entity) network.Network {
 	return network.Network{Name: e.Name, Type: e.Type, Config: e.Config}
 }
 
-// checkExported reports a bridge of the server whose containers the members may reach through the LAN.
-func (p *planner) checkExported(r ref, own *state.Entity) {
-	subnet, family := network.ExposedSubnet(network.Network{}, networkFrom(own))
-	if subnet.IsValid() && len(p.usersOf(r)) > 0 {
-		p.conflict(r, api.Errorf(api.Conflict,
-			"the LAN may route %s to this server, and each member's own bridge would capture that traffic", subnet).
-			WithHint("on this server, %s", exposedHint(r.name, family)))
+// listExported records the subnets of the server's bridge r, which the members get, if it is in use.
+func (p *planner) listExported(r ref) {
+	if !p.failed[r.String()] && len(p.usersOf(r)) > 0 {
+		p.plan.Exported = append(p.plan.Exported, network.Exposures(network.Network{}, networkFrom(p.networks[r]))...)
 	}
 }
 
-func exposedHint(bridge, family string) string {
-	return fmt.Sprintf("keep its containers reachable from all members: incus network set %s bridge.mode=overlay; "+
-		"or, if no other host uses their addresses, set %[2]s.nat=true or %[2]s.routing=false, and unset %[2]s.routes", bridge, family)
-}
-
-// checkClusterBridges reports the cluster's bridges that would capture a subnet which this server reaches otherwise.
+// checkClusterBridges reports the cluster's bridges that would capture a route of this server, and records the other ones in use.
 func (p *planner) checkClusterBridges() {
 	routes := collect.Filter(p.own.Routes, func(route network.Route) bool { // importNetwork compares the bridges with each other
 		own := p.networks[ref{kindNetwork, api.DefaultProject, route.Link}]
@@ -45,21 +73,20 @@ func (p *planner) checkClusterBridges() {
 		if own := p.networks[p.claimed[refOf(theirs)]]; own != nil && p.nameOf(refOf(own)) == theirs.Name {
 			before = networkFrom(own)
 		}
-		subnet, family := network.ExposedSubnet(before, networkFrom(theirs))
-		var conflict *api.Error
 		if route, isCaptured := network.CapturedRoute(before, networkFrom(theirs), routes); isCaptured {
-			conflict = api.Errorf(api.Conflict, "The cluster's network %q would take over this server's route to %s",
+			conflict := api.Errorf(api.Conflict, "The cluster's network %q would take over this server's route to %s",
 				theirs.Name, route).
 				WithHint("delete that route if it is obsolete or leads to the cluster, or give the network another subnet")
-		} else if subnet.IsValid() && len(p.own.Instances) > 0 && p.isUsedInCluster(theirs) {
-			conflict = api.Errorf(api.Conflict,
-				"The LAN may route %s to a member, and the cluster's network %q would capture that traffic here", subnet, theirs.Name).
-				WithHint("in the cluster, %s", exposedHint(theirs.Name, family))
-		}
-		if conflict != nil {
 			p.plan.Conflicts = append(p.plan.Conflicts, *conflict)
+		} else if len(p.own.Instances) > 0 && p.isUsedInCluster(theirs) {
+			p.plan.Received = append(p.plan.Received, collect.Filter(network.Exposures(before, networkFrom(theirs)), p.isRemote)...)
 		}
 	}
+}
+
+// isRemote reports whether a gateway is outside the server's own bridges, where one of its containers could answer a probe.
+func (p *planner) isRemote(e network.Exposure) bool {
+	return !slices.ContainsFunc(p.own.Networks, func(own state.Entity) bool { return isInSubnets(e.Gateway, &own) })
 }
 
 func (p *planner) isUsedInCluster(bridge *state.Entity) bool {

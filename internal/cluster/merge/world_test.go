@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"incusd/api"
-	"incusd/internal/base/collect"
 	"incusd/internal/state"
 )
 
@@ -98,10 +97,8 @@ func (w *world) pool(name, driver string, keys config) {
 	w.entity(state.EntityCreate{Kind: state.EntityPool, Name: name, Type: driver, Config: keys})
 }
 
-// bridge creates one with NAT, unless keys say otherwise.
 func (w *world) bridge(name string, keys config) {
 	w.t.Helper()
-	keys = collect.Merge(config{"ipv4.nat": "true", "ipv6.nat": "true"}, keys)
 	w.entity(state.EntityCreate{Kind: state.EntityNetwork, Project: "default", Name: name, Type: "bridge", Config: keys})
 }
 

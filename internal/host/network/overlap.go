@@ -206,20 +206,6 @@ func CapturedRoute(before, next Network, routes []Route) (Route, bool) {
 	return Route{}, false
 }
 
-// ExposedSubnet returns a subnet that next adds, and that works only if the LAN routes it to one host: the host forwards it without
-// NAT. family is ipv4 or ipv6. The subnet is zero if there is none, as on an overlay, which every member reaches by itself.
-func ExposedSubnet(before, next Network) (subnet netip.Prefix, family string) {
-	config := normalized(next).Config
-	for _, c := range addedClaims(before, next) {
-		family, _, _ = strings.Cut(c.key, ".")
-		isTranslated := c.address.IsValid() && config[family+".nat"] == "true"
-		if !isOverlay(next) && !isTranslated && config[family+".routing"] != "false" {
-			return c.subnet, family
-		}
-	}
-	return netip.Prefix{}, ""
-}
-
 // overlaps describes the subnets of other interfaces that overlap a claim.
 func (r routing) overlaps(n Network, c claim) (all []string) {
 	for _, a := range r.addresses {
