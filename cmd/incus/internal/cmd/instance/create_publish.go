@@ -118,11 +118,11 @@ func planForward(ctx context.Context, c *client.Client, address netip.Addr, devi
 			return nil, err
 		}
 	}
-	isOwn, isCertain := anyHostHas(ctx, c, address)
+	isOwn, isCertain := anyHostHas(ctx, c.WithProject(""), address) // another project may hide the hosts' interfaces
 	switch {
 	case isOwn:
 		return nil, nil
-	case len(overlays) > 0:
+	case len(overlays) > 0 && (isCertain || mayManageForwards(ctx, c)):
 		return &publishedForward{network: overlays[0], address: address.String()}, nil
 	case !isCertain: // checkAddress asks the instance's member
 		return nil, nil
@@ -133,6 +133,12 @@ func planForward(ctx context.Context, c *client.Client, address netip.Addr, devi
 	}
 	return nil, api.Errorf(api.BadRequest, "Cannot publish a port on %s: no host has that address, and a floating one needs an overlay",
 		address).WithHint("%s; for a routed address, add a proxy device with nat=true", hint)
+}
+
+// mayManageForwards reports whether the client may use the default project, which has all overlays and their forwards.
+func mayManageForwards(ctx context.Context, c *client.Client) bool {
+	_, _, err := c.Project(ctx, api.DefaultProject)
+	return err == nil
 }
 
 // bridgesOf returns the names of the overlays and of the ordinary managed bridges that have a NIC, by device name.
@@ -237,26 +243,28 @@ func (f *publishedForward) checkFree(port publishedPort) error {
 	if target == "" || slices.Contains(f.before.DeadTargets, target) {
 		return nil
 	}
+	_, name := instanceAt(f.before, target)
 	return api.Errorf(api.Conflict, "Cannot publish %s port %s on %s: the forward leads it to %s",
-		port.protocol, port.listen, f.address, cmp.Or(instanceAt(f.before, target), target)).
+		port.protocol, port.listen, f.address, cmp.Or(name, target)).
 		WithHint("choose another port or address, or free it with incus network forward %s; see incus network forward show %s %s",
 			hint, f.network, f.address)
 }
 
-// instanceAt returns the name of the instance at a target address of a forward, or "".
-func instanceAt(forward *api.NetworkForward, target string) string {
+// instanceAt returns the instance at a target address of a forward; its name is "" if there is none.
+func instanceAt(forward *api.NetworkForward, target string) (project, name string) {
 	u, err := url.Parse(forward.TargetInstances[target])
 	if err != nil || u.Path == "" {
-		return ""
+		return "", ""
 	}
-	return path.Base(u.Path)
+	return cmp.Or(u.Query().Get("project"), api.DefaultProject), path.Base(u.Path)
 }
 
 // otherPorts returns the entries of a forward, without those that lead one of the published ports to the instance.
-func (f *publishedForward) otherPorts(forward *api.NetworkForward, instance string) []api.NetworkForwardPort {
+func (f *publishedForward) otherPorts(forward *api.NetworkForward, project, instance string) []api.NetworkForwardPort {
 	return slices.DeleteFunc(slices.Clone(forward.Ports), func(entry api.NetworkForwardPort) bool {
 		isPublished := slices.ContainsFunc(f.ports, func(p publishedPort) bool { return p.overlaps(entry) })
-		return isPublished && instanceAt(forward, entry.TargetAddress) == instance
+		targetProject, target := instanceAt(forward, entry.TargetAddress)
+		return isPublished && targetProject == project && target == instance
 	})
 }
 
@@ -282,7 +290,7 @@ func (f *publishedForward) apply(ctx context.Context, c *client.Client, instance
 		if err != nil {
 			return cmp.Or(refusal, err)
 		}
-		forward.Ports = append(f.otherPorts(forward, instance), added...)
+		forward.Ports = append(f.otherPorts(forward, c.InProject(), instance), added...)
 		return c.UpdateNetworkForward(ctx, f.network, f.address, forward.NetworkForwardPut, etag)
 	})
 }
@@ -296,7 +304,7 @@ func (f *publishedForward) undo(ctx context.Context, c *client.Client, instance 
 		} else if err != nil {
 			return err
 		}
-		kept := f.otherPorts(forward, instance)
+		kept := f.otherPorts(forward, c.InProject(), instance)
 		switch {
 		case len(kept) == len(forward.Ports):
 			return nil

@@ -135,3 +135,34 @@ func TestLaunchSaysWhatFailoverDoesNotCover(t *testing.T) {
 	s.Reply("GET /1.0/instances/c1/replica", api.Replica{Ineligible: "the instance is ephemeral"})
 	requireNotice(t, s, "launch bb c1", "c1 is not protected by automatic failover: the instance is ephemeral")
 }
+
+func TestPublishLeavesThePortOfANamesakeInAnotherProject(t *testing.T) {
+	s := withOverlay(t)
+	namesake := forwardTo("c1")
+	namesake.TargetInstances["10.0.0.2"] = "/1.0/instances/c1?project=other"
+	s.Handle("POST /1.0/instances", func(w http.ResponseWriter, _ *http.Request) { // the other launch is faster
+		s.Reply("GET "+forwardPath, namesake)
+		clienttest.Async(w, clitest.SucceededTask("Creating instance"))
+	})
+	s.Refuse("POST "+forwardsPath, 409, "A forward for that listen address already exists", api.ErrorMetadata{Reason: api.Conflict})
+	s.Refuse("PUT "+forwardPath, 400, "Duplicate listen port", nil)
+	requireRefusal(t, s, "launch bb c1 -n net0 --publish 192.0.2.50:80:80", "Duplicate listen port")
+	requireSent(t, s, "PUT "+forwardPath, "80-82")
+	if slices.Contains(s.Lines(), "DELETE "+forwardPath) {
+		t.Error("the other instance's forward was deleted")
+	}
+}
+
+func TestTenantWithoutForwardsPublishesByAProxyDevice(t *testing.T) {
+	s := withOverlay(t)
+	s.Reply("GET /1.0/networks", []api.Network{})
+	s.Refuse("GET /1.0/projects/default", 403, "Permission denied", nil)
+	requireNotice(t, s, "launch bb c1 -n net0 --publish 192.0.2.50:80:80", "which this project cannot check")
+	requireSent(t, s, "POST /1.0/instances", "tcp:192.0.2.50:80")
+
+	s = withOverlay(t)
+	s.Reply("GET /1.0/networks", []api.Network{})
+	s.Reply("GET /1.0/projects/default", api.Project{Name: "default"})
+	requireNotice(t, s, "launch bb c1 -n net0 --publish 192.0.2.50:80:80", "")
+	requireSent(t, s, "POST "+forwardsPath, "192.0.2.50")
+}
