@@ -16,7 +16,8 @@ import (
 )
 
 // ProposeOverlay adds the network of a new cluster to p, and returns its NIC for the default profile. It returns nil if that
-// profile has a NIC, and for a cluster on loopback addresses, whose daemons share a host that they must leave unchanged.
+// profile has a NIC or instances, which would be connected unasked, and for a cluster on loopback addresses, whose daemons share a
+// host that they must leave unchanged.
 func (p *Preseed) ProposeOverlay(ctx context.Context, a *cli.App, c *client.Client) (api.ConfigMap, error) {
 	profile, _, err := c.Profile(ctx, api.DefaultProfile)
 	if err != nil || HasNIC(profile) || profile.Devices["eth0"] != nil {
@@ -33,6 +34,11 @@ func (p *Preseed) ProposeOverlay(ctx context.Context, a *cli.App, c *client.Clie
 		return nil, nil
 	}
 	overlay := api.NetworksPost{Name: name, Type: "bridge", NetworkPut: api.NetworkPut{Config: api.ConfigMap{"bridge.mode": "overlay"}}}
+	if len(profile.UsedBy) > 0 {
+		a.Noticef("The default profile gets no network, because that would change its instances. To add one: %s && %s",
+			createCommand(Network{NetworksPost: overlay}), AttachCommand(name))
+		return nil, nil
+	}
 	p.Networks = append(p.Networks, Network{NetworksPost: overlay, Optional: true})
 	return device.FirstNIC(&api.Network{Name: name, Managed: true}), nil
 }

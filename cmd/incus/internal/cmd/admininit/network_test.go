@@ -74,3 +74,15 @@ func TestHostThatCannotHaveTheOverlayFormsItsCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestDialogueConnectsNoExistingInstance(t *testing.T) {
+	s := clitest.Standalone(t, nil)
+	s.Reply("GET /1.0/profiles/default", api.Profile{Name: "default", UsedBy: []string{"/1.0/instances/offline"}})
+	ok := s.Run(bootstrapAt(""), "admin", "init")
+	if !ok || slices.Contains(s.Lines(), "POST /1.0/networks") || strings.Contains(s.Body(t, "PUT /1.0/profiles/default"), "eth0") {
+		t.Errorf("exit code %d after the requests %q", s.ExitCode, s.Lines())
+	}
+	if want := "incus network create incusbr0 bridge.mode=overlay"; !strings.Contains(s.Stderr.String(), want) {
+		t.Errorf("stderr is %q, want %q in it", &s.Stderr, want)
+	}
+}
