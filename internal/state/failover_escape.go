@@ -46,7 +46,7 @@ func (v *View) toleratesEscape(i *Instance, before Protection) bool {
 
 func errEscape(i *Instance, escape string) error {
 	return api.Errorf(api.BadRequest, "Instance %q cannot have automatic failover: %s", i.Name, escape).
-		WithHint("remove it, or set %s=manual", ReplicationFailover)
+		WithHint("remove it, or set %s=manual, which keeps a replica only with a %s", ReplicationFailover, ReplicationInterval)
 }
 
 // findEscape describes the first setting by which a container could reach the outside other than through a veth pair, or

@@ -40,6 +40,11 @@ func (tx *transaction) followReplications(strict bool) error {
 			return err
 		}
 	}
+	for _, i := range tx.remainingUsers() {
+		if err := tx.followReplication(i.ID, false); err != nil { // the settings of another instance are no reason to reject
+			return err
+		}
+	}
 	return nil
 }
 

@@ -79,6 +79,31 @@ func (tx *transaction) reviewReplications(instances []*Instance) {
 	}
 }
 
+// remainingUsers returns the instances that lack their optional replica, and are the only user of a volume that a changed instance
+// had before the command. They may have stopped sharing it.
+func (tx *transaction) remainingUsers() (all []*Instance) {
+	view := tx.view()
+	if !view.Has(FeatureDefaultInterval) {
+		return nil
+	}
+	var volumes []string
+	for _, id := range distinct(tx.parents) {
+		if before, ok := instanceTable.get(tx.before, primary, id); ok {
+			for _, v := range attachedVolumes(tx.before, before, expanded(tx.before, before).Devices) {
+				volumes = append(volumes, v.Parent)
+			}
+		}
+	}
+	for _, id := range distinct(volumes) {
+		if e, ok := view.Entity(id); ok {
+			if users := view.OtherUsers(e, ""); len(users) == 1 && view.WhyUnreplicated(users[0]) != "" {
+				all = append(all, users[0])
+			}
+		}
+	}
+	return all
+}
+
 // applyDefaultInterval is the migration to FeatureDefaultInterval. Before it, only a recovery or a join with data could add an
 // instance with automatic failover and no interval, which then had no replica.
 func (tx *transaction) applyDefaultInterval() {

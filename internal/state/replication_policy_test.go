@@ -161,3 +161,23 @@ func TestContainerThatWasStartedWithRawLXCIsNotProtectedBeforeItsRestart(t *test
 		t.Errorf("after the restart, the escape is %q", got)
 	}
 }
+
+func TestOptionalReplicaBeginsWhenTheVolumeIsNoLongerShared(t *testing.T) {
+	for name, leave := range map[string]func(*world){
+		"deleted": func(w *world) { w.must(KindInstanceDelete, InstanceDelete{ID: "i2"}) },
+		"detached": func(w *world) {
+			w.must(KindInstanceUpdate, w.editDevices("i2", func(devices map[string]map[string]string) { delete(devices, "data") }))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := movable(t, true)
+			w.must(KindInstanceUpdate, w.withOwnKeys())
+			w.must(KindInstanceCreate, withVolume("i2", "sharer", "default"))
+			w.must(KindInstanceSettle, InstanceSettle{ID: "i2"})
+			w.setDefaultProfile(autoFailover)
+			w.requireUnreplicated("i1", "shares")
+			leave(w)
+			w.requireInterval("i1", time.Minute)
+		})
+	}
+}

@@ -7,7 +7,8 @@ func (d *diagnosis) replicas() {
 			"See incus replica list --all-projects. After a difference, run incus replica verify. "+
 				"If the owner is lost, take over with incus replica promote"))
 		d.repeatWarnings(Unprotected, m, withStep("No automatic failover for ",
-			"Fix the cause, or set replication.failover=manual; see incus replica list --all-projects"))
+			"Fix the cause, or set replication.failover=manual, which keeps a replica only with a replication.interval; "+
+				"see incus replica list --all-projects"))
 		d.repeatWarnings(DivergedCopy, m, withStep("",
 			"Turn it into an instance with incus replica diverged recover, or delete it with incus replica diverged discard"))
 	}
