@@ -29,7 +29,8 @@ func probeTunnels(ctx context.Context, view *state.View, own string, m *state.Me
 		ready := func(id string) bool {
 			at := o.Tunnels[id].Addr()
 			usable := at.IsValid() && !at.IsLoopback() && at.Is4() == from.Is4()
-			return e.Members[id].Revision == e.Revision && usable && (id == own || at != from)
+			isConfigured := e.Members[id].Revision == e.Revision && e.Members[id].Status != state.EntityUnavailable
+			return isConfigured && usable && (id == own || at != from)
 		}
 		host, ok := view.HostEndpoint(e.ID, m.ID)
 		if !ok || !ready(own) || !ready(m.ID) {

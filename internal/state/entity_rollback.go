@@ -205,7 +205,8 @@ func (tx *readTx) checkChange(e *Entity, all bool) error {
 			WithHint("try again in a moment")
 	}
 	for _, id := range e.memberIDs() {
-		if m, ok := memberTable.get(tx.Txn, primary, id); ok && all && e.Members[id].NotCreated {
+		mayBeRemedy := tx.has(FeatureDefaultMesh) && e.IsMissingOn(id) // such as another subnet
+		if m, ok := memberTable.get(tx.Txn, primary, id); ok && all && e.Members[id].NotCreated && !mayBeRemedy {
 			return api.Errorf(api.BadRequest, "Cannot update %s global config when not in created state: %s has not created it yet",
 				e.kindName(), m.Name).
 				WithHint("its creation failed: %s; fix the cause and create it again", e.Members[id].Reason)

@@ -166,6 +166,12 @@ func (v *View) NarrowestTunnel() int {
 	return mtu
 }
 
+// IsMissingOn reports whether e is a network without which a member has joined, and which that member has never had since.
+func (e *Entity) IsMissingOn(member string) bool {
+	part := e.Members[member]
+	return e.Kind == EntityNetwork && part.Status == EntityUnavailable && part.NotCreated
+}
+
 // CheckLinked rejects an instance with these devices on a member that cannot reach the others on one of its overlays yet.
 func (v *View) CheckLinked(member, project string, devices map[string]map[string]string) error {
 	m, ok := v.Member(member)

@@ -60,6 +60,8 @@ func TestDefaultNetworkWaitsForWhatItsHostsLack(t *testing.T) {
 	four.sh(fmt.Sprintf("ip address add %s dev eth0", one.sh("incus network get incusbr0 ipv4.address", "")), "")
 	four.sh(joinScript(one.token("server4"), four.address, ""), `"incusbr0" is unavailable.*ipv4.address=auto`)
 
+	one.sh("! incus cluster doctor -f yaml | grep tunnel_blocked", "") // no firewall is the cause
+
 	installOnSecond()
 	three.sh("ip link delete incusbr0", "")
 	one.sh("incus network set incusbr0 ipv4.address=auto", "")

@@ -240,7 +240,7 @@ func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosi
 		blocks := f.Severity == api.SeverityError && !isExempt || f.Code == string(findings.Lag)
 		skipped := len(collect.Filter(f.Members, isSkipped))
 		isExplained := skipped > 0 && (skipped == len(f.Members) || slices.Contains(linkFindings, findings.Code(f.Code)))
-		if blocks && !slices.Contains(r.Ignore, f.Code) && !isExplained {
+		if blocks && !slices.Contains(r.Ignore, f.Code) && !isExplained && !concernsUnusedOverlay(view, f) {
 			all = append(all, obstacle{
 				text:   fmt.Sprintf("the doctor reports %s: %s", f.Code, f.Cause),
 				remedy: fixOrIgnore(f.Code),
@@ -248,6 +248,25 @@ func findingObstacles(view *state.View, r *state.Rollout, diagnosis api.Diagnosi
 		}
 	}
 	return all
+}
+
+// concernsUnusedOverlay reports whether a finding says that a member has not been able to use an overlay, or the mesh, since it
+// joined. Such a member gets no container on the overlay, so a rollout risks nothing there, and its reboot may be the remedy.
+func concernsUnusedOverlay(view *state.View, f api.Finding) bool {
+	network, isEntity := view.Entity(f.EntityID)
+	return slices.ContainsFunc(f.Members, func(name string) bool {
+		m, ok := view.MemberByName(name)
+		if !ok {
+			return false
+		}
+		switch findings.Code(f.Code) {
+		case findings.EntityErrored:
+			return isEntity && network.IsMissingOn(m.ID)
+		case findings.MeshProblem, findings.MeshLinkDown, findings.TunnelBlocked:
+			return m.MeshPending
+		}
+		return false
+	})
 }
 
 // rebootObstacle returns what remains to be done between the evacuation of the member whose turn it is, and its reboot.

@@ -211,6 +211,46 @@ func TestGateRequiresADiagnosisWithoutErrors(t *testing.T) {
 	}
 }
 
+func TestMemberThatHasNeverReachedTheMeshClosesNoGate(t *testing.T) {
+	s := newScenario()
+	s.m3.MeshPending = true
+	view := s.View(t)
+	for _, test := range []struct {
+		code    findings.Code
+		members string
+		blocks  bool
+	}{
+		{findings.MeshProblem, "m3", false},
+		{findings.MeshLinkDown, "m3 m1 m2", false},
+		{findings.MeshProblem, "m2", true},
+		{findings.MeshLinkDown, "m1 m2", true},
+		{findings.LinkBroken, "m1 m3", true},
+		{findings.EntityErrored, "m3", true},
+	} {
+		finding := api.Finding{Severity: api.SeverityError, Code: string(test.code), Members: strings.Fields(test.members)}
+		if got := findingObstacles(view, s.rollout, api.Diagnosis{Findings: []api.Finding{finding}}); len(got) > 0 != test.blocks {
+			t.Errorf("%+v: got %+v", test, got)
+		}
+	}
+}
+
+func TestOverlayClosesTheGateOnlyIfItsMemberHasHadIt(t *testing.T) {
+	for _, hasHadIt := range []bool{true, false} {
+		s := newScenario()
+		part := state.EntityMember{Status: state.EntityUnavailable, NotCreated: !hasHadIt}
+		s.Add("entity", &state.Entity{
+			ID: "net0", Kind: state.EntityNetwork, Project: api.DefaultProject, Name: "net0", Created: true,
+			Members: map[string]state.EntityMember{s.m3.ID: part},
+		})
+		finding := api.Finding{
+			Severity: api.SeverityError, Code: string(findings.EntityErrored), Members: []string{"m3"}, EntityID: "net0",
+		}
+		if got := findingObstacles(s.View(t), s.rollout, api.Diagnosis{Findings: []api.Finding{finding}}); len(got) > 0 != hasHadIt {
+			t.Errorf("has had it: %t; got %+v", hasHadIt, got)
+		}
+	}
+}
+
 func TestRebootWaitsForStopsAndFirstRounds(t *testing.T) {
 	prepare := func(s *scenario) {
 		s.rollout.Step, s.m2.Maintenance = api.RolloutStepReplicas, state.MaintenanceEvacuated

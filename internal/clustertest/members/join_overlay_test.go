@@ -42,6 +42,12 @@ func TestHostThatCannotCreateAnOverlayJoinsAndCatchesUp(t *testing.T) {
 				if !strings.Contains(found, "no VXLAN") || !strings.Contains(found, "retries by itself") {
 					t.Errorf("the doctor reports %s", found)
 				}
+				var plan api.RolloutPlan
+				reboot := api.RolloutPost{Action: api.RolloutReboot}
+				fixture.Must(t, first.Do(c.Context(), "POST", "/1.0/cluster/rollout/plan", reboot, &plan))
+				if len(plan.Members) == 0 || strings.Contains(fmt.Sprint(plan.Notes), "no VXLAN") {
+					t.Errorf("the plan of a rollout is %+v", plan)
+				}
 
 				create := func(name, query string) error {
 					post := fixture.InstanceOnOverlay(name)

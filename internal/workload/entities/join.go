@@ -243,8 +243,7 @@ func (m *Machine) createForJoin(ctx context.Context, existing []localstore.Resou
 }
 
 // isLeftByJoin reports whether a member's part of an entity that it has not created is that of a network for which it may wait; see
-// mayWait. The part is pending until the first attempt, and then unavailable. From then on it is not marked as NotCreated, which
-// would prevent changes of the network: another subnet may be the remedy.
+// mayWait. The part is pending until the first attempt, and then unavailable.
 func isLeftByJoin(row *state.Entity, part state.EntityMember) bool {
 	isUntried := part.Status == state.EntityPending && part.NotCreated
 	return row.Kind == state.EntityNetwork && (isUntried || part.Status == state.EntityUnavailable)

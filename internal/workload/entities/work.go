@@ -215,14 +215,17 @@ func (a *Applier) failed(s step, why error) outcome {
 	report := state.EntityReport{Status: state.EntityErrored, Reason: reasonOf(why)}
 	leftByJoin := s.do == doCreate && (isLeftByJoin(s.row, s.part) || errors.As(why, new(reservedError)))
 	waits := leftByJoin || s.do == doChange && errors.Is(why, api.Unavailable) || s.do == doCreate && s.part.Mark != ""
+	record, recorded := a.machine.record(s.row.ID)
+	report.NotCreated = !recorded
+	if leftByJoin { // in an older format, the mark would prevent changes of the network, and another subnet may be the remedy
+		report.NotCreated = !record.Done && a.env.Store.Local().Has(state.FeatureDefaultMesh)
+	}
 	if waits && !s.row.AwaitsMember(s.goal.Member) {
 		report.Status = state.EntityUnavailable
-		if s.part.Status == report.Status && s.part.Reason == report.Reason && s.part.Revision == s.row.Revision {
+		lacksMark := leftByJoin && report.NotCreated && !s.part.NotCreated
+		if s.part.Status == report.Status && s.part.Reason == report.Reason && s.part.Revision == s.row.Revision && !lacksMark {
 			return outcome{again: true} // the row says so already
 		}
-	}
-	if _, recorded := a.machine.record(s.row.ID); !recorded && !leftByJoin {
-		report.NotCreated = true
 	}
 	a.env.Log.Warn("cannot create entity", "kind", s.row.Kind, "name", s.row.Name, "err", why)
 	return outcome{report: &report, again: report.Status != state.EntityErrored}
