@@ -92,9 +92,9 @@ func TestRecipePostgreSQL(t *testing.T) {
 		awaitWrites()
 		first.awaitVoters()
 
-		// The standby receives nothing in the primary's last seconds. An asynchronous primary would keep acknowledging rows.
+		// The standby gets no WAL in the last seconds of the primary, which would keep acknowledging rows if it were asynchronous.
 		inStandby := "nsenter --net --target " + first.sh("incus list pg2 -f csv -c p", `^\d+$`) + " nft "
-		first.sh(inStandby+"'table inet cut { chain input { type filter hook input priority 0; iifname eth0 drop; }; }'", "")
+		first.sh(inStandby+"'table inet cut { chain input { type filter hook input priority 0; tcp sport 5432 drop; }; }'", "")
 		time.Sleep(3 * time.Second)
 		m.powerOff(first)
 		third.sh(inStandby+"delete table inet cut", "")
