@@ -37,6 +37,7 @@ func TestJoinWithData(t *testing.T) {
 
 	two.reboot()
 	one.await("incus list -f csv -c s | xargs", "^RUNNING RUNNING RUNNING RUNNING$")
-	one.says(each("new", "incus move -q $c --target server1 --stateless --refresh; "+read), "^(root\nvolume\n?){4}$")
+	one.sh(each("new", "incus move -q $c --target server1 --stateless --refresh")) // it warns that they share a bridge
+	one.says(each("new", read), "^(root\nvolume\n?){4}$")
 	one.says(each("new", "incus stop -f $c; incus snapshot restore $c before --diskonly 2>/dev/null; incus file pull $c/marker -"), "^(old\n?){4}$")
 }
