@@ -111,10 +111,7 @@ func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool
 	if !ok {
 		return r.Holder, ""
 	}
-	c := choice{view: view, r: r, owner: owner, target: view.ReplicaTarget(r), grouping: g}
-	c.isReady = func(m *state.Member) bool {
-		return view.MemberObstacle(r, m.ID) == "" && !s.refusals.has(candidate{r.Instance, m.ID})
-	}
+	c := choice{view: view, r: r, owner: owner, target: view.ReplicaTarget(r), refusals: &s.refusals, grouping: g}
 	next, hasNext := view.Member(r.NextHolder)
 	if joinsGroup := hasNext && c.isGroupsChoice(next) && c.isReady(next); !joinsGroup && c.holderQualifiesAgain() {
 		return r.Holder, ""
@@ -148,13 +145,17 @@ func (s *Service) chooseHolder(view *state.View, r *state.Replication, lost bool
 
 // A choice compares members as holders of one replication.
 type choice struct {
-	view   *state.View
-	r      *state.Replication
-	owner  *state.Member
-	target string
-	// isReady reports whether a member has no known obstacle.
-	isReady func(*state.Member) bool
+	view     *state.View
+	r        *state.Replication
+	owner    *state.Member
+	target   string
+	refusals *refusals
 	*grouping
+}
+
+// isReady reports whether a member has no known obstacle.
+func (c choice) isReady(m *state.Member) bool {
+	return c.view.MemberObstacle(c.r, m.ID) == "" && !c.refusals.has(candidate{c.r.Instance, m.ID})
 }
 
 // Ranks of a member's failure domain relative to the owner's. Lower is better.
@@ -181,21 +182,13 @@ func (c choice) holderQualifiesAgain() bool {
 // best returns the best successor of the receiver, or nil, and why the other members that match the target are excluded.
 func (c choice) best(maxRank int) (best *state.Member, reasons []string) {
 	load := func(m *state.Member) int { return len(c.view.ReplicationsOn(m.ID)) }
-	unready := func(m *state.Member) int {
-		if c.isReady(m) {
-			return 0
-		}
-		return 1
-	}
+	unready := func(m *state.Member) int { return one(!c.isReady(m)) }
 	i, _ := c.view.Instance(c.r.Instance)
 	position := func(m *state.Member) int {
-		switch {
-		case c.order() != nil:
-			return slices.Index(c.order(), m.ID)
-		case c.bridges.LosesUplink(i, m.ID):
-			return 1
+		if order := c.order(); order != nil {
+			return slices.Index(order, m.ID)
 		}
-		return 0
+		return one(c.bridges.LosesUplink(i, m.ID))
 	}
 	for _, m := range c.view.Hosts() {
 		if m.ID == c.owner.ID || m.ID == c.r.Receiver() || !m.MatchesTarget(c.target) || c.rank(m) > maxRank {

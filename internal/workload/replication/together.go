@@ -47,42 +47,50 @@ func (c choice) replications(group *state.BridgeGroup) (all []*state.Replication
 
 // order returns the IDs of the possible holders for the instance's group, best first; nil if it has no group. They are ordered by
 // the number of the group's replicas that they may hold, by their uplinks, by their failure domains, by the number of those replicas
-// that they have, and by their load. It ignores refusals, which expire, and would make the replicas pass back and forth.
+// that they have, then that they are receiving, then that they refuse, and by their load. A transfer raises the load of its receiver,
+// and a refusal expires, so either would make the replicas pass back and forth if it counted earlier.
 func (c choice) order() []string {
 	group := c.groups[c.r.Instance]
 	if order, known := c.orders[group]; known || group == nil {
 		return order
 	}
 	hosts := slices.DeleteFunc(c.view.Hosts(), func(m *state.Member) bool { return m.ID == c.owner.ID })
-	admitted, cutOff, held, load := map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
+	type score struct{ admitted, cutOff, held, receiving, refused, load int }
+	scores := map[string]*score{}
+	for _, m := range hosts {
+		scores[m.ID] = &score{load: len(c.view.ReplicationsOn(m.ID))}
+	}
 	for _, r := range c.replications(group) {
 		i, _ := c.view.Instance(r.Instance)
-		other := choice{view: c.view, r: r, owner: c.owner, target: c.view.ReplicaTarget(r)}
-		for _, m := range hosts {
-			if m.MatchesTarget(other.target) && exclusion(c.view, r, m) == "" {
-				admitted[m.ID]++
-			}
-			if c.bridges.LosesUplink(i, m.ID) {
-				cutOff[m.ID]++
-			}
-		}
+		other := choice{view: c.view, r: r, owner: c.owner, target: c.view.ReplicaTarget(r), refusals: c.refusals}
 		holder := r.Receiver()
 		if other.holderQualifiesAgain() {
 			holder = r.Holder
 		}
-		if c.view.MemberObstacle(r, holder) == "" {
-			held[holder]++
+		for _, m := range hosts {
+			s := scores[m.ID]
+			s.admitted += one(m.MatchesTarget(other.target) && exclusion(c.view, r, m) == "")
+			s.cutOff += one(c.bridges.LosesUplink(i, m.ID))
+			s.held += one(m.ID == holder && c.view.MemberObstacle(r, holder) == "")
+			s.receiving += one(m.ID == r.NextHolder)
+			s.refused += one(!other.isReady(m))
 		}
 	}
-	for _, m := range hosts {
-		load[m.ID] = len(c.view.ReplicationsOn(m.ID))
-	}
 	slices.SortFunc(hosts, func(a, b *state.Member) int {
-		return cmp.Or(admitted[b.ID]-admitted[a.ID], cutOff[a.ID]-cutOff[b.ID], c.rank(a)-c.rank(b), held[b.ID]-held[a.ID],
-			load[a.ID]-load[b.ID], a.Number-b.Number)
+		x, y := scores[a.ID], scores[b.ID]
+		return cmp.Or(y.admitted-x.admitted, x.cutOff-y.cutOff, c.rank(a)-c.rank(b), y.held-x.held, y.receiving-x.receiving,
+			x.refused-y.refused, x.load-y.load, a.Number-b.Number)
 	})
 	c.orders[group] = collect.Map(hosts, func(m *state.Member) string { return m.ID })
 	return c.orders[group]
+}
+
+// one returns 1 for true, and 0 for false.
+func one(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 // isGroupsChoice reports whether a member is the best holder for the instance's group.
