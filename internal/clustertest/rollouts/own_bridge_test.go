@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/client"
+	"incusd/internal/base/collect"
 	"incusd/internal/clustertest/fixture"
 	"incusd/internal/host/hooks"
 	"incusd/internal/state"
@@ -125,6 +126,20 @@ func TestContainersOnAnOrdinaryBridgeMoveTogether(t *testing.T) {
 			c.must(c.maintain("evacuate", "m2"))
 			c.requireTogether(web, db)
 		},
+		"unless one cannot start beside the others": func(c *cluster) {
+			c.createBridge()
+			c.launch("other", "m3")
+			c.launchOnBridge("web")
+			db := c.launchOnBridge("db")
+			c.host("m1").Containers.FailOn(func(action, id string) error {
+				if action == "start" && id == db {
+					return errors.New("no such kernel feature")
+				}
+				return nil
+			})
+			c.must(c.maintain("evacuate", "m2"))
+			c.requireLayout("m1: web*; m2 evacuated:; m3: db* other*")
+		},
 		"or it is an outage": func(c *cluster) {
 			c.createBridge()
 			c.launchOnBridge("web")
@@ -151,6 +166,23 @@ func TestContainersOnAnOrdinaryBridgeMoveTogether(t *testing.T) {
 	})
 }
 
+func TestContainersOnAnOrdinaryBridgeMoveTogetherAfterAllTargetsHaveRestarted(t *testing.T) {
+	withCluster(t, 5, func(c *cluster) {
+		c.createBridge()
+		ids := collect.Map([]string{"a", "b", "c", "d"}, func(name string) string { return c.launchOnBridge(name) })
+		c.excludeFromPlacement("m1", "m3")
+		for _, h := range []*host{c.host("m4"), c.host("m5")} {
+			h.PowerCut()
+			c.tasks.Go(func() {
+				time.Sleep(5 * time.Second)
+				c.boot(h)
+			})
+		}
+		c.must(c.maintain("evacuate", "m2"))
+		c.requireTogether(ids...)
+	})
+}
+
 func TestContainersOnAnOrdinaryBridgeFailOverTogether(t *testing.T) {
 	withEach(t, 3, map[string]func(*cluster){
 		"without a key": func(c *cluster) {
@@ -163,6 +195,19 @@ func TestContainersOnAnOrdinaryBridgeFailOverTogether(t *testing.T) {
 			c.Eventually("both run again", func() error { return fixture.CheckRunning(c.host("m1").Server, "db", "web") })
 			c.requireTogether(web, db)
 			c.boot(c.host("m2"))
+		},
+		"after each has had its own holder": func(c *cluster) {
+			c.createBridge()
+			for name, holder := range map[string]string{"web": "m1", "db": "m3"} {
+				c.launch(name, "m2", protected(state.ReplicationTarget, holder)...)
+				c.awaitHolders(name, holder)
+				c.patch("/1.0/instances/"+name, state.ReplicationTarget, "")
+			}
+			nic := map[string]any{"devices": map[string]any{"eth0": api.ConfigMap{"type": "nic", "network": "br0"}}}
+			for _, name := range []string{"web", "db"} {
+				c.must(c.Leader().Do(c.Context(), "PATCH", "/1.0/instances/"+name, nic, nil))
+			}
+			c.awaitHolders("web", "m1", "db", "m1")
 		},
 		"after their holders have differed": func(c *cluster) {
 			c.createBridge()

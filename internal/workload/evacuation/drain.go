@@ -38,6 +38,8 @@ type attempt struct {
 	busy bool
 	// targets has the member ID of each failure, or "" if the guest has caused it.
 	targets []string
+	// wasRepeated says that a step with isRepetition has failed. It is not in targets, so another member is still tried.
+	wasRepeated bool
 }
 
 // isFinal reports whether the instance gets no further move. Another target would not help a container that does not shut down. a
@@ -225,9 +227,13 @@ func (d *drain) record(st step, err error) {
 	d.tried[i.ID] = a
 	if !a.busy {
 		d.cfg.Log.Warn("cannot move an instance for maintenance", "instance", i.Name, "project", i.Project, "member", st.target.Name, "err", err)
-		a.targets = append(a.targets, st.target.ID)
-		if errors.Is(err, api.ExitedDuringMove) {
-			a.targets[len(a.targets)-1] = ""
+		switch {
+		case errors.Is(err, api.ExitedDuringMove):
+			a.targets = append(a.targets, "")
+		case st.isRepetition:
+			a.wasRepeated = true
+		default:
+			a.targets = append(a.targets, st.target.ID)
 		}
 	}
 }

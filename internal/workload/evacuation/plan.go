@@ -29,6 +29,8 @@ type step struct {
 	// target is set for api.EvacuationMigrate.
 	target   *state.Member
 	excluded []placement.Exclusion
+	// isRepetition says that a move to the target has failed, and is repeated because the instance's group is there.
+	isRepetition bool
 	// unprotected is that of api.ClusterEvacuationStep. Only Plan sets it.
 	unprotected string
 }

@@ -126,6 +126,7 @@ func (s *Service) Evacuate(ctx context.Context, req Request) (notes []string, er
 	d.list = func(view *state.View, member string) []*state.Instance { return v.inOrder(instancesOn(view, member)) }
 	d.plan = func(ctx context.Context, now situation, i *state.Instance) step {
 		planner.Update(now.view, now.moving, now.view.InstancesOn(req.Member)...)
+		v.isOverdue = now.overdue
 		return s.planDeparture(ctx, s.newChecks(now.view), planner, v, i, now.tried)
 	}
 	err = d.run(ctx, "", mode, func(left []step) error { return finish("", left) })

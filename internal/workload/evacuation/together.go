@@ -24,6 +24,8 @@ type convoy struct {
 	groups map[string]*state.BridgeGroup
 	// destinations has the first step of each group that was placed. Its target is nil if no member can take any of the group.
 	destinations map[*state.BridgeGroup]step
+	// isOverdue is situation.overdue.
+	isOverdue bool
 }
 
 func newConvoy(view *state.View, member, mode string) *convoy {
@@ -48,7 +50,7 @@ func (v *convoy) inOrder(all []*state.Instance) []*state.Instance {
 }
 
 // placeWithGroup is place for an instance that may share a bridge. It goes elsewhere only if the destination of its group
-// refuses it. A failed move to the member that has the others is repeated.
+// refuses it, or has not come back in time. A failed move to the member that has the others is repeated once before that.
 func (s *Service) placeWithGroup(
 	ctx context.Context, c *checks, planner *placement.Planner, v *convoy, i *state.Instance, tried *attempt,
 ) step {
@@ -62,24 +64,41 @@ func (s *Service) placeWithGroup(
 		}
 		return s.place(ctx, c, planner, i, tried, nil)
 	}
+	if tried != nil && tried.wasRepeated {
+		return s.place(ctx, c, planner, i, tried, nil)
+	}
 	to, known := v.destinations[g]
-	if !known || to.target != nil && tried.hasFailed(to.target) {
+	if !known || to.target != nil && (tried.hasFailed(to.target) || !isInService(c.view, to.target.ID)) {
 		to = s.destinationOf(ctx, c, planner, v, g, tried)
 		v.destinations[g] = to
 	}
+	isUnavailable := to.target == nil
 	if to.target != nil {
 		st := s.place(ctx, c, planner, i, nil, onlyOn(to.target))
 		if st.action == api.EvacuationMigrate {
-			st.reason, st.excluded = to.reason, to.excluded
+			st.reason, st.excluded, st.isRepetition = to.reason, to.excluded, tried.hasFailed(to.target)
 			if config, _ := c.view.Expand(i); config[state.PlacementGroupKey] != "" {
 				st.reason += "; its bridge outranks its placement group"
 			}
-		}
-		if st.action != api.EvacuationStop {
 			return st
 		}
+		if st.waits() && !v.isOverdue {
+			return st
+		}
+		isUnavailable = st.waits()
 	}
-	return s.place(ctx, c, planner, i, tried, nil)
+	st := s.place(ctx, c, planner, i, tried, nil)
+	if known && isUnavailable && st.target != nil { // the rest of the group needs another destination too
+		planner.Forget(i.ID)
+		delete(v.destinations, g)
+		return s.placeWithGroup(ctx, c, planner, v, i, tried)
+	}
+	return st
+}
+
+func isInService(view *state.View, member string) bool {
+	m, ok := view.Member(member)
+	return ok && !m.Offline && m.Maintenance == ""
 }
 
 // only returns a placement.Move.Exclude that admits some members.
@@ -139,8 +158,8 @@ func (v *convoy) survey(view *state.View, g *state.BridgeGroup) (leaving []*stat
 		if move, ok := view.MoveOf(i.ID); ok && move.Phase == state.MoveCopying {
 			at = move.Target
 		}
-		if m, ok := view.Member(at); ok && at != v.member && !m.Offline && m.Maintenance == "" {
-			arrived = m
+		if at != v.member && isInService(view, at) {
+			arrived, _ = view.Member(at)
 		}
 		if at != v.member || view.BusyWith(i) != "" || actionOf(view, i, v.mode).kind != api.EvacuationMigrate {
 			continue
@@ -184,7 +203,7 @@ func (s *Service) tryGroup(
 // the members that they move to. An instance that stops is down anyway, and so separates nothing.
 func networkOutages(view *state.View, member string, targets map[string]string) map[string]string {
 	bridges, outages := view.OwnBridges(), map[string]string{}
-	moving := collect.Filter(instancesOn(view, member), func(i *state.Instance) bool { return i.Running && targets[i.ID] != "" })
+	moving := runningWithTarget(view, member, targets)
 	for _, split := range bridges.Splits(moving, func(i *state.Instance) string { return targets[i.ID] }) {
 		outage := describeSplit(split) + "; " + bridges.Conversion(split.Bridge)
 		for _, i := range split.Instances {
@@ -197,6 +216,10 @@ func networkOutages(view *state.View, member string, targets map[string]string) 
 		}
 	}
 	return outages
+}
+
+func runningWithTarget(view *state.View, member string, targets map[string]string) []*state.Instance {
+	return collect.Filter(instancesOn(view, member), func(i *state.Instance) bool { return i.Running && targets[i.ID] != "" })
 }
 
 func describeSplit(s state.Segment) string {
@@ -217,8 +240,8 @@ func targetsOf(steps []step) map[string]string {
 // splitObstacles returns the segments that a plan breaks. After the removal of their member, no restoration would join them again.
 func splitObstacles(view *state.View, member string, targets map[string]string) []obstacle {
 	bridges := view.OwnBridges()
-	moving := collect.Filter(instancesOn(view, member), func(i *state.Instance) bool { return i.Running && targets[i.ID] != "" })
-	return collect.Map(bridges.Splits(moving, func(i *state.Instance) string { return targets[i.ID] }), func(s state.Segment) obstacle {
+	splits := bridges.Splits(runningWithTarget(view, member, targets), func(i *state.Instance) string { return targets[i.ID] })
+	return collect.Map(splits, func(s state.Segment) obstacle {
 		hint := "make room, or separate them yourself with incus move, or " + bridges.Conversion(s.Bridge)
 		return obstacle{"instances " + instances.Summarize(s.Instances), describeSplit(s), hint}
 	})
