@@ -27,10 +27,10 @@ const binaryType = "application/octet-stream"
 // on its member.
 func backupRoutes(parent string, on func(forwarder, backupHandler) handler) []Route {
 	list, one := parent+"/backups", parent+"/backups/{backup}"
-	forward, stream := (*Server).forward, (*Server).forwardLongRunning
+	forward, stream := (*Server).forward, (*Server).forwardQueued
 	return []Route{
 		{"GET", list, trusted, anyMember, on(forward, (*Server).backupsGet)},
-		{"POST", list, trusted, longRunning, confirmed(on((*Server).forwardQueued, (*Server).backupsPost))},
+		{"POST", list, trusted, longRunning, confirmed(on(stream, (*Server).backupsPost))},
 		{"GET", one, trusted, anyMember, on(forward, (*Server).storedBackupGet)},
 		{"POST", one, trusted, anyMember, confirmed(on(forward, andBody((*Server).storedBackupPost)))},
 		{"DELETE", one, trusted, anyMember, confirmed(on(forward, (*Server).storedBackupDelete))},

@@ -91,13 +91,14 @@ func (s *Server) forwardLongRunning(c *call, m *state.Member) reply {
 	})
 }
 
-// forwardQueued is forwardLongRunning for an import or export, which may wait for the allowance of its project.
+// forwardQueued is forwardLongRunning for an import or export, which may wait for the allowance of its project. It counts as
+// work, because a stop of this member would end the transfer too.
 func (s *Server) forwardQueued(c *call, m *state.Member) reply {
-	return s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
+	return s.asWork("Relaying a transfer", s.streamReply(c, func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(peer.Queued(r.Context()))
 		r.Body, r.ContentLength = c.Body, c.ContentLength
 		s.proxy(c, m).ServeHTTP(w, r)
-	})
+	}))
 }
 
 func (s *Server) proxy(c *call, m *state.Member) *httputil.ReverseProxy {

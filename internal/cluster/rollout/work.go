@@ -54,10 +54,10 @@ type workWait struct {
 	// waited is the total of the current attempt.
 	waited                time.Duration
 	checkedAt, reportedAt time.Time
-	// hasPaused says that the wait has timed out, and paused the rollout.
+	// hasPaused says that the last check has timed out, which pauses the rollout.
 	hasPaused bool
-	// interrupts says that the rest of the turn does not spare the member's work.
-	interrupts bool
+	// interrupts is the work that the rest of the turn does not spare.
+	interrupts operations.Scope
 }
 
 // follow begins a new wait with each attempt. The resumption of a step that the wait has paused accepts the interruption.
@@ -65,8 +65,10 @@ func (w *workWait) follow(r *state.Rollout) {
 	switch {
 	case w.of == nil || w.of.ID != r.ID || w.of.Current != r.Current:
 		*w = workWait{}
+	case w.of.Attempt != r.Attempt && w.hasPaused && w.of.Step == r.Step:
+		*w = workWait{interrupts: operations.AllWork}
 	case w.of.Attempt != r.Attempt:
-		*w = workWait{interrupts: w.interrupts || w.hasPaused && w.of.Step == r.Step}
+		*w = workWait{interrupts: w.interrupts}
 	}
 	w.of = r
 }
@@ -75,6 +77,7 @@ func (w *workWait) follow(r *state.Rollout) {
 // scheduled work, which is repeated anyway, and otherwise pauses the rollout.
 func (w *workWait) next(r *state.Rollout, member string, work []operations.Work, now time.Time) report {
 	w.follow(r)
+	w.hasPaused = false
 	if len(work) == 0 {
 		return report{}
 	}
@@ -90,8 +93,9 @@ func (w *workWait) next(r *state.Rollout, member string, work []operations.Work,
 		}
 		return rep
 	}
-	if !w.interrupts && !slices.ContainsFunc(work, func(one operations.Work) bool { return !one.Scheduled }) {
-		w.interrupts, w.waited = true, 0
+	isRequested := func(one operations.Work) bool { return !one.Scheduled }
+	if w.interrupts == operations.NoWork && !slices.ContainsFunc(work, isRequested) {
+		w.interrupts, w.waited = operations.ScheduledWork, 0
 		return report{}
 	}
 	reason := fmt.Sprintf("The step %s of %s has waited for %s for running work: %s", r.Step, member, limit, names)
@@ -106,10 +110,9 @@ func (w *workWait) next(r *state.Rollout, member string, work []operations.Work,
 
 // awaitWork returns the report of a step that must not begin yet, or the zero report.
 func (s *Service) awaitWork(r *state.Rollout) report {
-	if s.wait.follow(r); s.wait.interrupts {
-		return report{}
-	}
-	return s.wait.next(r, s.cfg.Store.Local().MemberName(s.cfg.Store.ID()), s.runningWork(), time.Now())
+	s.wait.follow(r)
+	spared := slices.DeleteFunc(s.runningWork(), s.wait.interrupts.Covers)
+	return s.wait.next(r, s.cfg.Store.Local().MemberName(s.cfg.Store.ID()), spared, time.Now())
 }
 
 // watchWork is awaitWork for an evacuation or a restoration that makes no progress. busy names the instances that it waits for.
@@ -129,7 +132,7 @@ func (s *Service) watchWork(r *state.Rollout, busy *string) report {
 // interruptIfDue frees the instances for an evacuation that has stopped waiting. Work that only a hook would harm needs no
 // interruption: it has until the daemon's shutdown ends it.
 func (s *Service) interruptIfDue(r *state.Rollout) {
-	if s.wait.interrupts && r.Step == api.RolloutStepEvacuate {
-		s.cfg.Operations.Interrupt(errInterrupted)
+	if r.Step == api.RolloutStepEvacuate {
+		s.cfg.Operations.Interrupt(s.wait.interrupts, errInterrupted)
 	}
 }

@@ -58,20 +58,29 @@ func (c *cluster) inBackground(work func() error) (result func() error) {
 
 // export starts an export that keeps an instance busy for a while.
 func (c *cluster) export(member, name string, duration time.Duration) (result func() error) {
-	owner := c.host(member)
-	owner.Containers.FailOn(func(action, _ string) error {
+	return c.exportVia(member, member, name, duration)
+}
+
+func (c *cluster) exportVia(via, member, name string, duration time.Duration) (result func() error) {
+	c.host(member).Containers.FailOn(func(action, _ string) error {
 		if action == "capture" {
 			wait.Sleep(c.ctx, duration)
 		}
 		return nil
 	})
-	client := owner.Client()
+	client := c.host(via).Client()
 	result = c.inBackground(func() error {
 		defer client.Close()
 		return client.ExportInstance(c.ctx, name, api.InstanceBackupsPost{}, io.Discard)
 	})
 	time.Sleep(time.Second)
 	return result
+}
+
+// relayExport starts the export of a new instance on m3 through another member.
+func (c *cluster) relayExport(via string, duration time.Duration) (result func() error) {
+	c.launch("far", "m3")
+	return c.exportVia(via, "m3", "far", duration)
 }
 
 func patient(post api.RolloutPost) api.RolloutPost {
@@ -138,6 +147,13 @@ func TestTurnWaitsForRunningWork(t *testing.T) {
 			c.must(result())
 			c.requireLayout("m1:; m2: a*; m3:")
 		},
+		"relayed export": func(c *cluster) {
+			result := c.relayExport("m2", 25*time.Second)
+			c.start(reboot("m2"))
+			c.awaitWaiting("running work: Relaying a transfer (instances/far/backups)")
+			c.must(result())
+			c.awaitFinish("m2")
+		},
 		"incoming move": func(c *cluster) {
 			c.launch("a", "m3")
 			hold := func(_ *host, point string) error {
@@ -180,6 +196,18 @@ func TestWorkCannotBlockARolloutForEver(t *testing.T) {
 			}
 			c.start(reboot("m2"))
 			c.awaitWaiting(`Scheduled backup of the instance "a"`)
+			c.awaitFinish("m2")
+		},
+		"a schedule that is passed over does not doom other work": func(c *cluster) {
+			begun := c.slowBackups(time.Hour, "* * * * *")
+			c.launch("a", "m2")
+			for begun.Load() == 0 {
+				c.Advance(5 * time.Second)
+			}
+			release := c.startUntil(reboot("m2"), "m2", api.RolloutStepReplicas)
+			result := c.relayExport("m2", 10*time.Second)
+			release()
+			c.must(result())
 			c.awaitFinish("m2")
 		},
 	})

@@ -51,9 +51,10 @@ type Registry struct {
 	// results has the operations whose retention is over, and resultBytes is their size.
 	results     map[string]*Op
 	resultBytes int
-	// work is in the order of Track. interruption is the cause of Interrupt, or nil.
+	// work is in the order of Track. interruption is the cause of Interrupt, or nil, and scope is the work that it ends.
 	work         []*tracked
 	interruption error
+	scope        Scope
 }
 
 // New returns an empty registry. location names this member. publish is called at each change of an operation, in
@@ -184,7 +185,7 @@ func (r *Registry) add(op *Op) error {
 	if r.closed {
 		return api.Errorf(api.ShuttingDown, "Incus is shutting down")
 	}
-	if op.isWork && r.interruption != nil {
+	if op.isWork && r.scope.Covers(Work{}) {
 		return r.interruption
 	}
 	r.operations[op.id] = op

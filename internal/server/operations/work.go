@@ -17,6 +17,19 @@ type Work struct {
 	Scheduled bool
 }
 
+// A Scope selects work.
+type Scope int
+
+// The scopes, each of which includes the one before it.
+const (
+	NoWork Scope = iota
+	ScheduledWork
+	AllWork
+)
+
+// Covers reports whether w is in the scope.
+func (s Scope) Covers(w Work) bool { return s == AllWork || s == ScheduledWork && w.Scheduled }
+
 // tracked is an entry of Registry.work.
 type tracked struct {
 	Work
@@ -32,7 +45,7 @@ func (r *Registry) Track(ctx context.Context, w Work) (_ context.Context, end fu
 	entry := &tracked{w, cancel}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.interruption != nil {
+	if r.scope.Covers(w) {
 		cancel(r.interruption)
 	}
 	r.work = append(r.work, entry)
@@ -51,22 +64,20 @@ func (r *Registry) Work() []Work {
 	return collect.Map(r.work, func(entry *tracked) Work { return entry.Work })
 }
 
-// Interrupt cancels all work with a cause, and also new work until EndInterruption is called. It does not wait.
-func (r *Registry) Interrupt(cause error) {
+// Interrupt cancels the work in a scope with a cause, and also new work until EndInterruption is called. It does not wait.
+func (r *Registry) Interrupt(scope Scope, cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.interruption = cause
+	r.scope, r.interruption = scope, cause
 	for _, entry := range r.work {
-		entry.cancel(cause)
+		if scope.Covers(entry.Work) {
+			entry.cancel(cause)
+		}
 	}
 }
 
 // EndInterruption admits new work again.
-func (r *Registry) EndInterruption() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.interruption = nil
-}
+func (r *Registry) EndInterruption() { r.Interrupt(NoWork, nil) }
 
 // Describe returns the description of an operation with its first resource, such as "Migrating instance (instances/web)".
 func (o *Op) Describe() string {

@@ -25,7 +25,13 @@ func TestInterruptEndsWorkAndSparesSessions(t *testing.T) {
 	}
 
 	cause := errors.New("evacuating")
-	r.Interrupt(cause)
+	r.Interrupt(ScheduledWork, cause)
+	requested, endRequested := r.Track(t.Context(), Work{Description: "Export"})
+	if stream.Err() == nil || requested.Err() != nil {
+		t.Errorf("the scheduled work has ended with %v, and the requested work with %v", stream.Err(), requested.Err())
+	}
+	endRequested()
+	r.Interrupt(AllWork, cause)
 	_, refusal := r.RunIn("p", "Copying", nil, false, forever)
 	for _, err := range []error{copying.Wait(t.Context()), context.Cause(stream), refusal} {
 		if !errors.Is(err, cause) {

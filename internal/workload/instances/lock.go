@@ -188,6 +188,8 @@ func (s *runnerSet) holder(id string) *operation {
 // IsBusy reports whether a request holds an instance of this member for something other than its shutdown, as an export does.
 func (s *Service) IsBusy(id string) bool {
 	op := s.runners.holder(id)
+	s.runners.mu.Lock() // it guards op.copies
+	defer s.runners.mu.Unlock()
 	return op != nil && !op.isBackground() && !op.halting.Load() && op.name != opStop
 }
 
