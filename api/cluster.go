@@ -126,6 +126,8 @@ type ClusterMember struct {
 	Silent bool `json:"silent,omitempty" yaml:"silent,omitempty"`
 	// Offline is true if the member is offline, and Status shows its maintenance instead. Incus does not have this field.
 	Offline bool `json:"offline,omitempty" yaml:"offline,omitempty"`
+	// Removing is true while the removal of the member is in progress. Incus does not have this field.
+	Removing bool `json:"removing,omitempty" yaml:"removing,omitempty"`
 }
 
 // Roles of a member on the wire.

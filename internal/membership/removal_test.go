@@ -79,6 +79,9 @@ func TestLeavingMemberGivesItsVoteAwayFirst(t *testing.T) {
 		if text := Member(b.Local(), b.member(3), time.Now()).Message; text != "Being removed: waiting for it to leave" {
 			t.Errorf("it shows %q", text)
 		}
+		if !Member(b.Local(), b.member(3), time.Now()).Removing || Member(b.Local(), b.member(2), time.Now()).Removing {
+			t.Error("Removing does not tell the member that leaves from one that stays")
+		}
 		b.apply(state.KindMemberLeave, state.MemberLeave{ID: b.member(3).ID})
 		within(t, 2*time.Second, "gone from Raft", func() bool { return len(b.Servers()) == 2 && votersOf(b) == 1 })
 	})

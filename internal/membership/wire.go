@@ -53,6 +53,7 @@ func Member(view *raftstore.View, m *state.Member, now time.Time) api.ClusterMem
 		Architecture:     m.Architecture,
 		Silent:           silent && status == StatusOnline && view.Stale == nil,
 		Offline:          m.Offline && status != StatusOffline,
+		Removing:         m.Removal != nil,
 	}
 }
 

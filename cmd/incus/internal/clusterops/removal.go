@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"incusd/api"
@@ -15,8 +16,8 @@ import (
 const removalOutage = 2 * time.Minute
 
 // FollowRemoval sends the request that removes a member, and follows the removal to its end. A server stops waiting with
-// api.Timeout while the member still hands over its replicas, images or roles. The request is idempotent, and is then repeated: unlike
-// a poll, it also gets the result from a server that is itself removed, and then trusts no remote client.
+// api.Timeout while the member still hands over its replicas, images or roles. The request is repeated while that removal lasts:
+// unlike a poll, it also gets the result from a server that is itself removed, and then trusts no remote client.
 func FollowRemoval(ctx context.Context, a *cli.App, c *client.Client, name string, request func(context.Context) error) error {
 	return WithMemberStatus(ctx, a, c, name, func(ctx context.Context) error {
 		err := request(ctx)
@@ -34,7 +35,14 @@ func repeatRemoval(ctx context.Context, c *client.Client, name string, request f
 	pace := time.NewTicker(pollInterval)
 	defer pace.Stop()
 	for confirmed := time.Now(); ; <-pace.C {
-		err := request(ctx)
+		m, _, err := c.Member(ctx, name)
+		if err == nil && !isBeingRemoved(m) { // the request would begin another removal
+			return api.Errorf(api.Conflict, "Member %q is not being removed: the removal was canceled or has not begun, "+
+				"or another server has joined with that name", name).WithHint("see incus cluster list before you repeat the command")
+		}
+		if err == nil || isSelf || errors.Is(err, api.MemberNotFound) { // a member that a restore has dropped is not shown
+			err = request(ctx)
+		}
 		hasLostTrust := isSelf && isAny(err, api.NotAuthorized, api.FingerprintMatch)
 		switch {
 		case err == nil, errors.Is(err, api.MemberNotFound), isSelf && isAny(err, api.NotClustered, api.MemberRemoved):
@@ -50,6 +58,11 @@ func repeatRemoval(ctx context.Context, c *client.Client, name string, request f
 				WithHint("see incus cluster list on a member that stays")
 		}
 	}
+}
+
+// isBeingRemoved also reads the message, because release 0.5.0 lacks the field.
+func isBeingRemoved(m *api.ClusterMember) bool {
+	return m.Removing || strings.Contains(m.Message, "Being removed: ")
 }
 
 // isRemovalOpen reports whether the reply to a request leaves the result of the removal open.

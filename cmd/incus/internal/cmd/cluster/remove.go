@@ -78,10 +78,7 @@ func removeCommand(a *cli.App) *cobra.Command {
 					return err
 				}
 			}
-			err = clusterops.FollowRemoval(ctx, a, c, name, func(ctx context.Context) error {
-				return c.RemoveMember(ctx, name, force, rotate)
-			})
-			if err != nil {
+			if err := removeMember(ctx, a, c, name, force, rotate); err != nil {
 				return err
 			}
 			a.Infof("Member %s removed", name)
@@ -99,6 +96,20 @@ func removeCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().BoolVar(&rotate, "rotate-key", false, "Rotate the cluster key after the removal")
 	cmd.Flags().BoolVar(&yes, "yes", false, "Do not prompt for confirmation")
 	return cmd
+}
+
+// removeMember removes a member, and waits for the result. Only a reply to the request itself confirms a rotation of the key.
+func removeMember(ctx context.Context, a *cli.App, c *client.Client, name string, force, rotate bool) error {
+	var last error
+	err := clusterops.FollowRemoval(ctx, a, c, name, func(ctx context.Context) error {
+		last = c.RemoveMember(ctx, name, force, rotate)
+		return last
+	})
+	if err == nil && last != nil && rotate {
+		return api.Errorf(api.OutcomeUnknown, "Member %q was removed, but it is unknown whether the cluster key has been rotated", name).
+			WithHint("to be certain, run on a member that stays: incus cluster rotate-key")
+	}
+	return err
 }
 
 // printPromotions names the instances of a member that a forced removal keeps. Incus has no replicas to list.

@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"incusd/api"
@@ -131,6 +132,7 @@ func TestClusterRemoveFollowsTheRemovalToItsEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := clitest.NewShell(t)
 			s.Reply("GET /1.0/cluster", api.Cluster{ServerName: test.server, Enabled: true})
+			s.Reply("GET /1.0/cluster/members/node2", api.ClusterMember{ServerName: "node2", Removing: true})
 			replies := make(chan *api.Error, len(test.replies))
 			for _, reply := range test.replies {
 				replies <- reply
@@ -148,5 +150,36 @@ func TestClusterRemoveFollowsTheRemovalToItsEnd(t *testing.T) {
 				t.Errorf("success is %t with %d replies left: %s", ok, len(replies), &s.Stderr)
 			}
 		})
+	}
+}
+
+// removalTimesOutOnce answers the first removal of node2 with a timeout, and the later ones as if the member were gone.
+func removalTimesOutOnce(t *testing.T, shown api.ClusterMember) (s *clitest.Shell, requests *atomic.Int32) {
+	s, requests = clitest.NewShell(t), new(atomic.Int32)
+	s.Reply("GET /1.0/cluster", api.Cluster{ServerName: "node1", Enabled: true})
+	s.Reply("GET /1.0/cluster/members/node2", shown)
+	s.Handle("DELETE /1.0/cluster/members/node2", func(w http.ResponseWriter, _ *http.Request) {
+		reason := api.MemberNotFound
+		if requests.Add(1) == 1 {
+			reason = api.Timeout
+		}
+		clienttest.Error(w, reason.Status(), reason.Error(), api.ErrorMetadata{Reason: reason})
+	})
+	return s, requests
+}
+
+func TestRepeatedRemovalSparesANewMemberOfTheSameName(t *testing.T) {
+	s, requests := removalTimesOutOnce(t, api.ClusterMember{ServerName: "node2", Message: "Fully operational"})
+	ok := s.Run("", "cluster", "remove", "node2", "--force", "--yes")
+	if ok || requests.Load() != 1 || !strings.Contains(s.Stderr.String(), "is not being removed") {
+		t.Errorf("success is %t after %d requests: %s", ok, requests.Load(), &s.Stderr)
+	}
+}
+
+func TestRemovalDoesNotClaimAnUnconfirmedRotation(t *testing.T) {
+	s, _ := removalTimesOutOnce(t, api.ClusterMember{ServerName: "node2", Message: "Being removed: waiting for it to leave"})
+	ok := s.Run("", "cluster", "remove", "node2", "--rotate-key")
+	if ok || !strings.Contains(s.Stderr.String(), "was removed, but it is unknown whether the cluster key") {
+		t.Errorf("success is %t: %s", ok, &s.Stderr)
 	}
 }

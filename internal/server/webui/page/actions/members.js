@@ -1,6 +1,6 @@
 // Actions on members and their join tokens.
 
-import { get, path } from "../core/api.js";
+import { asAPIError, get, path } from "../core/api.js";
 import { cluster, isClustered, isDown, isWitness, needsAdministrator } from "../core/cluster.js";
 import { instanceOf } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
@@ -146,6 +146,28 @@ function LostRecords({ name }) {
   });
 }
 
+/**
+ * followRemoval removes a member, and waits for the result. The server stops waiting with the status 504 while the member still
+ * hands over its data. The request is repeated only while that removal lasts, so that it cannot begin another one.
+ * @param {Task} task
+ * @param {string} url
+ */
+async function followRemoval(task, url, query = "") {
+  for (let isRepeated = false; ; isRepeated = true) {
+    try {
+      return await task.request("DELETE", url + query);
+    } catch (thrown) {
+      const { status } = asAPIError(thrown);
+      if (status === 404 && isRepeated) return;
+      if (status !== 504) throw thrown;
+      /** @type {Member | null} */
+      const member = await get(url).catch((error) => (asAPIError(error).status === 404 ? null : Promise.reject(thrown)));
+      if (!member) return;
+      if (!member.removing) throw thrown;
+    }
+  }
+}
+
 /** @type {(m: Member) => Action} */
 export function removeMember(m) {
   const name = m.server_name;
@@ -157,7 +179,7 @@ export function removeMember(m) {
     const current = await get(url);
     const isOffline = current.offline || current.status === "Offline";
     if (!isOffline) throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
-    await task.request("DELETE", `${url}?force=1`);
+    await followRemoval(task, url, "?force=1");
   }
   if (m.status === "Offline") {
     return {
@@ -171,7 +193,7 @@ export function removeMember(m) {
   /** @param {Task} task */
   async function run(task) {
     if (!isWitness(m)) await task.request("POST", path`/internal/cluster/members/${name}/empty`);
-    await task.request("DELETE", url);
+    await followRemoval(task, url);
   }
   const waiting = isDown(m) ? "The member is not responding. Wait until it responds, or counts as offline." : "";
   const own = name === cluster.value.self ? "This member serves the page. Open the page of another member to remove it." : "";

@@ -7,7 +7,8 @@
  *   environment: {server_name: string, server_clustered: boolean}}} Server
  * @typedef {{name: string, description: string, type: string, fingerprint: string, restricted: boolean, projects: string[]}} Client
  * @typedef {{server_name: string, url: string, status: string, message: string, roles: string[], architecture: string,
- *   failure_domain: string, groups: string[], description: string, silent?: boolean, offline?: boolean}} Member
+ *   failure_domain: string, groups: string[], description: string, silent?: boolean, offline?: boolean,
+ *   removing?: boolean}} Member
  * @typedef {{sysinfo: {load_averages: number[], uptime: number},
  *   storage_pools: Record<string, {space: {used?: number, total: number}}>}} MemberState
  * @typedef {{project?: string, name: string, pool?: string}} DataItem
