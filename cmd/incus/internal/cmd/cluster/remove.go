@@ -106,7 +106,7 @@ func removeMember(ctx context.Context, a *cli.App, c *client.Client, name string
 		return last
 	})
 	if err == nil && last != nil && rotate {
-		return api.Errorf(api.OutcomeUnknown, "Member %q was removed, but it is unknown whether the cluster key has been rotated", name).
+		return api.Errorf(api.OutcomeUnknown, "Member %q was removed, but it is unknown whether the cluster key is new", name).
 			WithHint("to be certain, run on a member that stays: incus cluster rotate-key")
 	}
 	return err
