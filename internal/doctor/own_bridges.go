@@ -15,17 +15,43 @@ type bridgeOutage struct {
 	instances []*state.Instance
 }
 
-// bridgeOutagesOf returns the networks that a failover would break.
+// bridgeOutagesOf returns the networks that a failover would break, or that an evacuation has broken.
 func bridgeOutagesOf(view *state.View) (all []findings.BridgeOutage) {
 	bridges := view.OwnBridges()
 	for _, m := range view.Hosts() {
-		for _, o := range outagesOn(view, bridges, m) {
+		for _, o := range append(outagesOn(view, bridges, m), strandedOn(view, bridges, m)...) {
 			for _, i := range o.instances {
 				p, _ := view.Subject(i.ID)
 				o.Instances = append(o.Instances, view.DescribeRecord(p))
 			}
 			all = append(all, o.BridgeOutage)
 		}
+	}
+	return all
+}
+
+// strandedOn returns the ties that an evacuation has broken by moving instances to a member.
+func strandedOn(view *state.View, bridges *state.OwnBridges, m *state.Member) (all []bridgeOutage) {
+	for _, i := range runningOn(view, m) {
+		origin, ok := view.MemberByName(i.Config[state.EvacuationOriginKey])
+		if !ok || origin.ID == m.ID {
+			continue
+		}
+		atHome := *i
+		atHome.MemberID = origin.ID
+		tie := bridges.Tie(&atHome, m.ID)
+		if !tie.Exists() {
+			continue
+		}
+		n := slices.IndexFunc(all, func(o bridgeOutage) bool { return o.Cause == tie.Cause })
+		if n < 0 {
+			n = len(all)
+			all = append(all, bridgeOutage{BridgeOutage: findings.BridgeOutage{
+				Code: findings.TiedToHost, Member: origin.Name, HasHappened: true,
+				Cause: tie.Cause, Remedy: "incus cluster restore " + origin.Name + "; or " + tie.Remedy,
+			}})
+		}
+		all[n].instances = append(all[n].instances, i)
 	}
 	return all
 }

@@ -273,6 +273,11 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.start(post)
 			c.awaitFinish("m2")
 		},
+		"which the doctor reports while it is away": func(c *cluster) {
+			tie(c)
+			c.must(c.maintain("evacuate", "m2"))
+			fixture.RequireMentions(c.t, c.diagnosis(), "The evacuation of m2 has broken the network of", "incus cluster restore m2")
+		},
 		"and still fails over": func(c *cluster) {
 			tie(c)
 			c.host("m2").cutPower()

@@ -14,6 +14,8 @@ type BridgeOutage struct {
 	Instances             []api.RecordWithoutData
 	// MayBeIntended says that they would lose only instances for which nobody has asked for a failover.
 	MayBeIntended bool
+	// HasHappened says that an evacuation of the member has moved them already.
+	HasHappened bool
 }
 
 // bridgeOutages reports no errors, which would close the gate of a rollout.
@@ -23,7 +25,10 @@ func (d *diagnosis) bridgeOutages() {
 		if o.MayBeIntended {
 			severity = api.SeverityNotice
 		}
-		d.add(severity, o.Code, []string{o.Member},
-			fmt.Sprintf("A failover from %s would break the network of %s: %s", o.Member, listRecords(o.Instances), o.Cause), o.Remedy)
+		message := "A failover from %s would break the network of %s: %s"
+		if o.HasHappened {
+			message = "The evacuation of %s has broken the network of %s: %s"
+		}
+		d.add(severity, o.Code, []string{o.Member}, fmt.Sprintf(message, o.Member, listRecords(o.Instances), o.Cause), o.Remedy)
 	}
 }
