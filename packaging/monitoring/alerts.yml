@@ -137,7 +137,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.name }} in project {{ $labels.project }} would not fail over automatically"
+          summary: "{{ $labels.name }} in project {{ $labels.project }} is not protected by automatic failover"
           description: "For the reason, run: incus replica list --all-projects"
 
       - alert: IncusInstanceDown
