@@ -197,6 +197,9 @@ func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name s
 		if err := f.apply(ctx, c, name); err != nil {
 			return err
 		}
+		if f.before == nil {
+			a.Infof("Network forward %s created", f.address)
+		}
 	}
 	if len(l.disks)+len(l.files) == 0 {
 		return nil
