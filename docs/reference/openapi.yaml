@@ -9560,6 +9560,9 @@ components:
         obstacle:
           description: '`obstacle` is why a container that stays would not start again on its member.'
           type: string
+        outage:
+          description: '`outage` is why a running container would lose a part of its network on the target, with the remedy.'
+          type: string
         project:
           type: string
         reason:
@@ -9696,6 +9699,9 @@ components:
           type: string
         offline:
           description: '`offline` is true if the member is offline, and `status` shows its maintenance instead. Incus does not have this field.'
+          type: boolean
+        removing:
+          description: '`removing` is true while the removal of the member is in progress. Incus does not have this field.'
           type: boolean
         roles:
           type: array
@@ -9879,7 +9885,7 @@ components:
         enabled:
           type: boolean
         keep_data:
-          description: '`keep_data` lets a standalone server join with its instances, volumes and images. `rename` gives some of its objects other names, and `allow_restart` permits the restart of containers that get another name or network. Incus does not have these fields.'
+          description: '`keep_data` lets a standalone server, or the only member of a cluster, join with its instances, volumes and images. `rename` gives some of its objects other names, and `allow_restart` permits the restart of containers that get another name or subnet. Incus does not have these fields.'
           type: boolean
         member_config:
           description: '`member_config` lists the member-specific keys that a joining server must give; never null.'
@@ -11568,7 +11574,7 @@ components:
       required: [member, keeps_quorum]
       properties:
         fail_over:
-          description: '`fail_over` has the running instances that another member would take over, and `stay_down` the others.'
+          description: '`fail_over` has the running instances that another member would take over, with a reason if they would lose a part of their network there. `stay_down` has the others.'
           type: array
           nullable: true
           items:
@@ -12888,10 +12894,13 @@ components:
           type: boolean
         holder_online:
           type: boolean
+        ineligible:
+          description: '`ineligible` is why automatic failover is impossible until the instance or the cluster is changed, also for a stopped instance.'
+          type: string
         instance:
           type: string
         interval:
-          description: '`interval` is replication.interval, as a duration such as 1m0s.'
+          description: '`interval` is replication.interval or its default, as a duration such as 1m0s. It is 0s if the instance cannot have a replica.'
           type: string
         next_holder:
           description: '`next_holder` is receiving its first round, after which it replaces `holder`.'
@@ -13531,7 +13540,7 @@ components:
           items:
             $ref: '#/components/schemas/RolloutPlanMember'
         notes:
-          description: '`notes` name the members that are left out, and what the first gate would wait for.'
+          description: '`notes` name the members that are left out, and what the first gate or a turn would wait for.'
           type: array
           nullable: true
           items:
@@ -13558,6 +13567,17 @@ components:
         build:
           description: '`build` is the version that the member runs, and `pending_reboot` the reason why its host needs a reboot, if any.'
           type: string
+        hooks:
+          description: '`hooks` has the names of the administrator''s hooks that the turn runs. `ignored_files` names each file in their directory that cannot run, with the reason. Both are empty for a member that cannot tell.'
+          type: array
+          nullable: true
+          items:
+            type: string
+        ignored_files:
+          type: array
+          nullable: true
+          items:
+            type: string
         keeps_quorum:
           description: '`keeps_quorum` says that the other online voters are a majority.'
           type: boolean
