@@ -41,7 +41,7 @@ func TestClusterGetPrintsKeysAndProperties(t *testing.T) {
 	if got := s.MustRun(t, "", "cluster", "get", "node1", "roles", "-p"); got != "[database-leader database]\n" {
 		t.Errorf("got %q", got)
 	}
-	s.MustFail(t, "Error: The property \"color\" does not exist on the cluster member \"node1\"\nHint: valid values: architecture, database, description, failure_domain, groups, message, offline, roles, server_name, silent, status, url\n",
+	s.MustFail(t, "Error: The property \"color\" does not exist on the cluster member \"node1\"\nHint: valid values: architecture, database, description, failure_domain, groups, message, offline, removing, roles, server_name, silent, status, url\n",
 		"", "cluster", "get", "node1", "color", "-p")
 }
 
