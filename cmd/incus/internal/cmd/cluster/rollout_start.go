@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -173,7 +174,7 @@ func (o *rolloutOptions) run(ctx context.Context, a *cli.App, c *client.Client) 
 	}
 	if o.dryRun {
 		if len(plan.Outages) > 0 && !o.post.AllowOutage {
-			a.Noticef("This plan has outages, so it needs --allow-outage")
+			a.Noticef("This plan has outages, so it needs --allow-outage:\n - %s", strings.Join(plan.Outages, "\n - "))
 		}
 		return false, nil
 	}

@@ -101,7 +101,7 @@ func TestRebootDoesNotStartAPlanWithARefusal(t *testing.T) {
 		exitCode   int
 	}{
 		{outage, "--force", "Error: The reboot would cause an outage:\n - db would stop\nHint: accept that with --allow-outage", 1},
-		{outage, "--dry-run", "This plan has outages, so it needs --allow-outage", 0},
+		{outage, "--dry-run", "This plan has outages, so it needs --allow-outage:\n - db would stop", 0},
 		{outage, "--format=json", "--format requires --dry-run", 1},
 		{outage, "--dry-run --format=json", `"outages":["db would stop"]`, 0},
 		{problem, "--force --allow-outage", "Error: The reboot cannot start:\n - On node2, there is no hook\nHint: create it", 1},
