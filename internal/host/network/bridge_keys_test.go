@@ -47,3 +47,16 @@ func TestDnsmasqOmitsAdvertisementsAndHostsOnRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestDnsmasqAdvertisesTheBridgesGlobalAddressAsNameServer(t *testing.T) {
+	for servers, want := range map[string]string{
+		"":             "--dhcp-option-force=option6:dns-server,[fd42::1]",
+		"2001:db8::53": "--dhcp-option-force=option6:dns-server,[2001:db8::53]",
+		"192.0.2.53":   "--dhcp-option=option6:dns-server",
+	} {
+		n := Network{Config: map[string]string{"ipv6.address": "fd42::1/64", "dns.nameservers": servers}}
+		if got := resolverOptions(n, 6); !slices.Equal(got, []string{want}) {
+			t.Errorf("with %q, the options are %q", servers, got)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package network
 import (
 	"cmp"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -58,6 +59,9 @@ func resolverOptions(n Network, version int) []string {
 	}
 	if n.Config["dns.nameservers"] != "" {
 		args = append(args, option(prefix+"dns-server", servers...))
+	} else if own, err := netip.ParsePrefix(n.Config["ipv6.address"]); err == nil && version == 6 {
+		// By default dnsmasq advertises the link-local address, at which it does not answer on every bridge.
+		args = append(args, option(prefix+"dns-server", "["+own.Addr().String()+"]"))
 	}
 	if search, _ := domains.Parse(n.Config["dns.search"]); search != "" { // earlier versions accepted any text
 		args = append(args, option(prefix+"domain-search", search))
