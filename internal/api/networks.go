@@ -145,10 +145,11 @@ func (s *Server) networkPut(c *call, _ *raftstore.View, project string) (reply, 
 	if err != nil {
 		return reply{}, err
 	}
-	changesACLs := false
+	changesACLs, changesMode := false, false
 	allowed := func(now api.Network) (api.NetworkPut, error) {
 		put, err := next(now)
 		changesACLs = !state.SameACLKeys(now.Config, put.Config)
+		changesMode = now.Config["bridge.mode"] != put.Config["bridge.mode"]
 		if err == nil {
 			err = c.caller.maySet(now.Config, put.Config)
 		}
@@ -160,6 +161,9 @@ func (s *Server) networkPut(c *call, _ *raftstore.View, project string) (reply, 
 	}
 	leases := s.leasesByMember(c, project)
 	err = s.cfg.Entities.UpdateNetwork(c.Context(), project, c.name("name"), s.targetOf(c), allowed, leases, c.caller.requestor())
+	if err == nil && changesMode {
+		err = s.cfg.Forwards.Float(c.Context(), s.forwardRef(c, project), c.caller.requestor())
+	}
 	if err != nil || !changesACLs {
 		return empty, err
 	}

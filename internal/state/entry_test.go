@@ -283,7 +283,9 @@ func samples() []sample {
 			ID: "r1", Attempt: 2, Outcome: StepFailed, Text: "the hook has failed", Hint: "fix it", Exited: []string{"i1"}, BootID: "b1", Killed: "c1",
 			Hook: &api.RolloutHook{Name: "reboot", ExitStatus: new(1), Output: "denied"},
 		}},
-		{KindMeshReport, 1, MeshReport{Keys: map[string]MeshKeys{"id1": {Key: "k1", Next: "k2"}}, Reached: map[string][]string{"id1": {"id2"}}}},
+		{KindMeshReport, 1, MeshReport{Keys: map[string]MeshKeys{"id1": {Key: "k1", Next: "k2"}}, Reached: map[string][]string{"id1": {"id2"}},
+			Lost: map[string]bool{"id2": true}}},
+		{KindForwardFloat, 1, ForwardFloat{Forward: forward.ForwardKey}},
 		{KindJoinImport, 1, JoinImport{
 			MemberID: "id1", Project: &project, AddressSet: &set, ACLs: []ACL{acl},
 			Entity: &recovered, Profile: &profile, Image: &image, Alias: &alias,
@@ -311,7 +313,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindTokenIssue: "-mesh", KindMemberAdmit: "-mesh", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
-	KindLeaseChange: "-timeout", KindHostAddresses: "-subnets", KindMeshReport: "-reached",
+	KindLeaseChange: "-timeout", KindHostAddresses: "-subnets", KindMeshReport: "-lost",
 	KindInstanceCreate: "-relays", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
@@ -331,7 +333,7 @@ func sampleCommand(t testing.TB, s sample) Command {
 // rowOnly has the fields of a member's row that no command has. The body of "cluster.init" has a whole Member, to
 // which these fields were added later.
 var rowOnly = []string{"Maintenance", "MaintenanceSince", "MaintenanceMode", "Stopping", "ShutDown", "Removal", "Fenced", "Replacing", "Former", "Endorsements", "RootID", "MissingRoot", "SpareRoot", "Pending", "AutostartSuspended", "Failure", "BackupTag", "MeshKeys", "MeshInvited",
-	"MeshPending", "StartedWith", "AutoEvacuation", "TestedKeys"}
+	"MeshPending", "MeshLost", "StartedWith", "AutoEvacuation", "TestedKeys"}
 
 // invited is the field that only certificate add tokens have.
 const invited = "Client"

@@ -95,6 +95,7 @@ const (
 	FeatureDefaultInterval   Feature = 6 // replication.failover=auto alone asks for a replica, and in a profile prevents no launch
 	FeatureDefaultMesh       Feature = 6 // overlays use the mesh by default, and a server can join it without an invitation
 	FeatureExposedKey        Feature = 6 // Cluster.KeyExposedTo
+	FeatureFloatedForwards   Feature = 6 // the forward of one member can become cluster-wide
 	FeatureFollowedTargets   Feature = 6 // a forward follows the new address of its target on an overlay, and prevents one on a bridge
 	FeatureFreeTexts         Feature = 6 // no retained request has the text of a rejection
 	FeatureFreshAllocations  Feature = 6 // the usage of an instance that is being deleted follows the deletion of its profile

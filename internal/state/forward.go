@@ -111,6 +111,7 @@ const (
 	KindForwardUpdate  = "forward.update"
 	KindForwardDelete  = "forward.delete"
 	KindForwardReserve = "forward.reserve"
+	KindForwardFloat   = "forward.float"
 )
 
 var forwardCommands = []command{
@@ -121,6 +122,8 @@ var forwardCommands = []command{
 	declare(KindForwardDelete, applyForwardDelete,
 		authorizeForward(func(b *ForwardDelete) ForwardKey { return b.Forward })),
 	declare(KindForwardReserve, applyForwardReserve, requireAdmin).needs(FeatureLeasedTargets),
+	declare(KindForwardFloat, applyForwardFloat,
+		authorizeForward(func(b *ForwardFloat) ForwardKey { return b.Forward })).needs(FeatureFloatedForwards),
 }
 
 // ForwardCreate is the body of "forward.create".
@@ -190,6 +193,30 @@ func applyForwardDelete(tx *transaction, b *ForwardDelete) (any, error) {
 	if network, ok := entityTable.get(tx.Txn, primary, f.NetworkID); ok {
 		tx.emitForward(f, network, "deleted")
 	}
+	return nil, nil
+}
+
+// ForwardFloat is the body of "forward.float", which makes the forward of one member cluster-wide.
+type ForwardFloat struct {
+	Forward ForwardKey `json:"forward"`
+}
+
+func applyForwardFloat(tx *transaction, b *ForwardFloat) (any, error) {
+	old, ok := forwardTable.get(tx.Txn, primary, b.Forward.key())
+	if !ok {
+		return nil, ErrNoForward()
+	}
+	forwardTable.drop(tx, old)
+	f, network, err := tx.checkNewForward(Forward{
+		ForwardKey:  ForwardKey{NetworkID: old.NetworkID, Listen: old.Listen},
+		Description: old.Description, Config: old.Config, Ports: old.Ports,
+	})
+	if err != nil {
+		return nil, err
+	}
+	f.Reserved = old.Reserved
+	forwardTable.put(tx, f)
+	tx.emitForward(f, network, "updated")
 	return nil, nil
 }
 

@@ -114,6 +114,9 @@ type Member struct {
 	// MeshPending is set from a member's entry into the mesh until it has tested its links and its firewall. Command version 6
 	// introduced it.
 	MeshPending bool `json:"mesh_pending,omitempty"`
+	// MeshLost is set while a member that has had links in the mesh reaches no other host there. Unlike MeshPending, it cancels no
+	// takeover. Command version 6 introduced it.
+	MeshLost bool `json:"mesh_lost,omitempty"`
 }
 
 // memberTable holds both active and joining members, so that its indexes keep names, addresses and fingerprints unique

@@ -304,10 +304,12 @@ type MeshReport struct {
 	Keys map[string]MeshKeys `json:"keys"`
 	// Reached has, for pending members, the IDs of the members that have answered them in the mesh.
 	Reached map[string][]string `json:"reached,omitempty"`
+	// Lost has the new Member.MeshLost of members.
+	Lost map[string]bool `json:"lost,omitempty"`
 }
 
 func (b *MeshReport) requires() Feature {
-	return requiredIf(len(b.Reached) > 0, FeatureDefaultMesh)
+	return requiredIf(len(b.Reached)+len(b.Lost) > 0, FeatureDefaultMesh)
 }
 
 func applyMeshReport(tx *transaction, b *MeshReport) (any, error) {
@@ -328,6 +330,13 @@ func applyMeshReport(tx *transaction, b *MeshReport) (any, error) {
 		if m, ok := tx.view().Member(id); ok && tx.view().IsLinked(id, b.Reached[id]) {
 			m = m.Clone()
 			m.MeshPending = false
+			memberTable.put(tx, m)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(b.Lost)) {
+		if m, ok := tx.view().Member(id); ok && (!b.Lost[id] || tx.view().IsOutnumbered(id)) {
+			m = m.Clone()
+			m.MeshLost = b.Lost[id]
 			memberTable.put(tx, m)
 		}
 	}

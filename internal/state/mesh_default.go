@@ -150,10 +150,21 @@ func (tx *readTx) checkMeshKept() error {
 func (v *View) IsLinked(member string, reached []string) bool {
 	others := collect.Filter(v.MeshMembers(), func(m *Member) bool { return m.ID != member })
 	isMissing := func(m *Member) bool {
-		return !m.Witness && !m.MeshPending && !m.Offline && !slices.Contains(reached, m.ID)
+		return !m.Witness && !m.LacksLinks() && !m.Offline && !slices.Contains(reached, m.ID)
 	}
 	return len(others) == 0 || len(reached) > 0 && !slices.ContainsFunc(others, isMissing)
 }
+
+// LacksLinks reports whether a member cannot reach the others on an overlay that uses the mesh.
+func (m *Member) LacksLinks() bool { return m.MeshPending || m.MeshLost }
+
+// LinkedHosts returns the online members besides one that can have containers on an overlay.
+func (v *View) LinkedHosts(besides string) []*Member {
+	return collect.Filter(v.Hosts(), func(m *Member) bool { return m.ID != besides && !m.Offline && !m.LacksLinks() })
+}
+
+// IsOutnumbered reports whether a member that reaches none of its LinkedHosts is to blame. Between two hosts, either may be.
+func (v *View) IsOutnumbered(member string) bool { return len(v.LinkedHosts(member)) > 1 }
 
 // NarrowestTunnel returns the lowest MTU of the interfaces that carry the overlays, and at most MaxMeshMTU.
 func (v *View) NarrowestTunnel() int {
@@ -172,10 +183,10 @@ func (e *Entity) IsMissingOn(member string) bool {
 	return e.Kind == EntityNetwork && part.Status == EntityUnavailable && part.NotCreated
 }
 
-// CheckLinked rejects an instance with these devices on a member that cannot reach the others on one of its overlays yet.
+// CheckLinked rejects an instance with these devices on a member that cannot reach the others on one of its overlays.
 func (v *View) CheckLinked(member, project string, devices map[string]map[string]string) error {
 	m, ok := v.Member(member)
-	if !ok || !m.MeshPending {
+	if !ok || !m.LacksLinks() {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -187,7 +198,20 @@ func (v *View) CheckLinked(member, project string, devices map[string]map[string
 	return nil
 }
 
-// checkLinked rejects a request that puts a NIC onto an overlay at a pending member, or at one that lacks the overlay. What a server
+// CheckHolderLinked is CheckLinked for the instance of a replication.
+func (v *View) CheckHolderLinked(r *Replication, member string) error {
+	m, isMember := v.Member(member)
+	i, exists := v.Instance(r.Instance)
+	if !isMember || !exists || !m.LacksLinks() {
+		return nil
+	}
+	return v.CheckLinked(member, i.Project, expanded(v.txn, i).Devices)
+}
+
+// NoLinks is the reason against a member that CheckLinked rejects.
+const NoLinks = "its links in the mesh do not work"
+
+// checkLinked rejects a request that puts a NIC onto an overlay at a member without links, or at one that lacks the overlay. What a server
 // has brought along may stay.
 func (a *allocator) checkLinked(n *overlayNIC) {
 	isRequest := slices.Contains([]string{KindInstanceCreate, KindInstanceUpdate, KindProfileUpdate, KindEntityUpdate}, a.tx.cmd.Kind)

@@ -39,6 +39,38 @@ func (b *OwnBridges) Tie(i *Instance, target string) HostTie {
 	return HostTie{}
 }
 
+// TieInFailure is Tie for the time during which the instance's member is down. Then a forward of that member is dead on an overlay too.
+func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
+	if tie := b.Tie(i, target); tie.Exists() {
+		return tie
+	}
+	forwards := b.overlayForwardsTo(i)
+	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return f.MemberID != i.MemberID }) {
+		return HostTie{}
+	}
+	network, _ := b.view.Entity(forwards[0].NetworkID)
+	return HostTie{
+		Cause: fmt.Sprintf("its forward on overlay %q exists only on %s", network.Name, b.view.MemberName(i.MemberID)),
+		Remedy: fmt.Sprintf("add one at an unused address of the LAN: incus network forward port add %s ADDRESS tcp PORT INSTANCE --create%s",
+			network.Name, api.ProjectFlag(network.Project)),
+	}
+}
+
+// overlayForwardsTo returns the forwards that lead to an instance on an overlay. The first call finds those of all instances.
+func (b *OwnBridges) overlayForwardsTo(i *Instance) []*Forward {
+	if b.overlayForwards == nil {
+		b.overlayForwards = map[string][]*Forward{}
+		for _, f := range forwardTable.list(b.view.txn, primary) {
+			for _, target := range f.Targets() {
+				if endpoint, ok := b.view.EndpointAt(f.NetworkID, target); ok {
+					b.overlayForwards[endpoint.InstanceID] = append(b.overlayForwards[endpoint.InstanceID], f)
+				}
+			}
+		}
+	}
+	return b.overlayForwards[i.ID]
+}
+
 // tieOf returns what ties a NIC to its host, or "". afterwards continues the advice to convert the bridge.
 func (b *OwnBridges) tieOf(i *Instance, nic ownNIC, target string) (what, afterwards string) {
 	bridge := nic.bridge
@@ -56,7 +88,7 @@ func (b *OwnBridges) tieOf(i *Instance, nic ownNIC, target string) (what, afterw
 		isRouted = isRouted && hasSubnet(bridge, f)
 		switch {
 		case b.isForwardedTo(i, nic, f):
-			return "a forward", "; then create the forward without --target"
+			return "a forward", ""
 		case hasSubnet(bridge, f) && hasNAT && bridge.Config[key("nat.address")] != "":
 			return "the " + key("nat.address"), "; then unset that key"
 		case nic.device[key("routes")] != "", isRouted && bridge.Config[key("routes")] != "":

@@ -191,10 +191,8 @@ func (tx *readTx) checkHolder(r *Replication, member string) error {
 	case !slices.Contains(api.RunnableArchitectures(m.Architecture), i.Architecture):
 		return badRequest("Member %q cannot run %s instances", m.Name, i.Architecture)
 	}
-	if m.MeshPending {
-		if err := tx.view().CheckLinked(m.ID, i.Project, expanded(tx.Txn, i).Devices); err != nil {
-			return err
-		}
+	if err := tx.view().CheckHolderLinked(r, m.ID); err != nil {
+		return err
 	}
 	if p, ok := projectOf(tx.Txn, i.Project); ok {
 		if err := tx.permitMember(p, m.ID); err != nil {

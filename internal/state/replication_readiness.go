@@ -77,10 +77,8 @@ func (v *View) MemberObstacle(r *Replication, member string) string {
 	if obstacle := v.poolObstacle(r, member); obstacle != "" {
 		return obstacle
 	}
-	if m, ok := v.Member(member); ok && m.MeshPending { // a replacement inherits replicas
-		if i, _ := v.Instance(r.Instance); v.CheckLinked(member, i.Project, expanded(v.txn, i).Devices) != nil {
-			return "its links in the mesh do not work yet"
-		}
+	if m, ok := v.Member(member); ok && m.MeshPending && v.CheckHolderLinked(r, member) != nil { // a replacement inherits replicas
+		return NoLinks
 	}
 	if r.FailedTakeover.Member == member && member != "" {
 		return r.FailedTakeover.Reason + " (at the last takeover; after a repair, run incus replica sync)"

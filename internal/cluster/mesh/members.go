@@ -43,6 +43,7 @@ func (s *Service) talk(ctx context.Context) {
 	}
 	s.maintainKeys(ctx, view.View)
 	s.confirmLinks(ctx, s.cfg.Store.Local().View) // with the keys that have just been published
+	s.reportLoss(ctx, view.View)
 	s.testDirectPaths(ctx, view.View)
 }
 

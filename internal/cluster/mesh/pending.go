@@ -3,6 +3,7 @@ package mesh
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"incusd/api"
@@ -17,6 +18,8 @@ const (
 	linkPoll = 100 * time.Millisecond
 	// firewallRetry is the time between two examinations of a firewall that drops the overlays' packets.
 	firewallRetry = 10 * time.Second
+	// lostAfter is after how many rounds without any answer a member has lost its links: enough to try each endpoint.
+	lostAfter = 15
 )
 
 // A block is a firewall's rule against an overlay on the mesh, and the time at which it was found.
@@ -58,6 +61,29 @@ func (s *Service) confirmLinks(ctx context.Context, view *state.View) {
 	s.block.Store(nil)
 	s.markUp(collect.Map(answering, (*state.Member).MeshPeer))
 	s.report(ctx, state.MeshReport{Reached: map[string][]string{self.ID: reached}})
+}
+
+// reportLoss tells the cluster when this member stops reaching all other hosts in the mesh, and when it reaches one again.
+func (s *Service) reportLoss(ctx context.Context, view *state.View) {
+	self, isMember := view.Member(s.cfg.Store.ID())
+	if !isMember || self.Witness || self.MeshPending {
+		return
+	}
+	others, unlock := view.LinkedHosts(self.ID), s.lock()
+	failures := collect.Map(others, func(m *state.Member) int {
+		if observed, ok := s.links[s.layout.members[m.ID].Addr()]; ok {
+			return observed.failures
+		}
+		return 1 // it has not been probed yet
+	})
+	unlock()
+	isLost := len(failures) > 0 && slices.Min(failures) > 0
+	if !self.MeshLost {
+		isLost = isLost && slices.Min(failures) >= lostAfter && view.IsOutnumbered(self.ID)
+	}
+	if isLost != self.MeshLost {
+		s.report(ctx, state.MeshReport{Lost: map[string]bool{self.ID: isLost}})
+	}
 }
 
 // AwaitLinks blocks for pathTimeout at most while this new member is pending. Its error says what the links need.

@@ -115,6 +115,41 @@ func TestMemberWithoutLinksGetsNothingOnAnOverlay(t *testing.T) {
 	})
 }
 
+func TestMemberThatLosesItsLinksGetsNothingNewOnAnOverlay(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)
+		first, second, third := c.Servers()[0], c.Servers()[1], c.Servers()[2]
+		installWireGuard(api.MeshKernel, c.Servers()...)
+		fixture.Must(t, createOverlay(first, "net0", "10.7.0.1/24"))
+		createOn := func(s *clustertest.Server, name string) error {
+			post := fixture.InstanceOnOverlay(name)
+			post.Start = false
+			return first.Run(c.Context(), "POST", "/1.0/instances?target="+s.Host, post)
+		}
+		configure := func(key, value string) {
+			fixture.Must(t, first.Do(c.Context(), "PATCH", "/1.0/instances/a", map[string]any{"config": map[string]string{key: value}}, nil))
+		}
+		holderIs := func(want *clustertest.Server) func() error {
+			return func() error {
+				r, _ := first.View().Replication(fixture.InstanceRow(first, "a").ID)
+				return fixture.CheckEqual(r.Receiver(), fixture.MemberID(first, want.Host))
+			}
+		}
+		fixture.Must(t, createOn(first, "a"))
+		configure(state.ReplicationInterval, "1m")
+		c.Eventually("the second member holds a", holderIs(second))
+
+		second.WireGuard.Blocked.Store(true)
+		c.EventuallyWithin(5*time.Minute, "the third member holds a", holderIs(third))
+		fixture.RequireMentions(t, createOn(second, "b"), "links in the mesh")
+		fixture.Must(t, createOn(third, "b"))
+
+		second.WireGuard.Blocked.Store(false)
+		c.EventuallyWithin(2*time.Minute, "the second member gets instances again", func() error { return createOn(second, "c") })
+	})
+}
+
 func TestOverlayOfAnUpgradedClusterSwitchesWhenNothingWouldSuffer(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {

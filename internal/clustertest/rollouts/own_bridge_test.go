@@ -259,6 +259,25 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
 			c.awaitHolders("web", "m1")
 			c.must(fixture.CheckEqual(len(c.plan(reboot("m2")).Outages), 0))
+			var forward api.NetworkForward
+			c.must(c.Leader().Do(c.Context(), "GET", "/1.0/networks/br0/forwards/10.98.0.5", nil, &forward))
+			c.must(fixture.CheckEqual(forward.Location+" "+forward.Config["target_address"], " 10.1.2.10"))
+		},
+		"and on an overlay, until it has a floating address": func(c *cluster) {
+			c.createBridge()
+			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
+			c.launchOnBridge("web", protected()...)
+			c.awaitHolders("web", "m1")
+			create := func(query, listen string) {
+				forward := map[string]any{"listen_address": listen, "config": api.ConfigMap{"target_address": "web"}}
+				c.must(c.Leader().Do(c.Context(), "POST", "/1.0/networks/br0/forwards"+query, forward, nil))
+			}
+			create("?target=m2", "10.98.0.5")
+			const cause = `its forward on overlay "br0" exists only on m2`
+			fixture.RequireMentions(c.t, errors.New(c.replica("web").FailoverReason), cause)
+			fixture.RequireMentions(c.t, c.tryStart(reboot("m2")), cause)
+			create("", "10.98.0.6")
+			c.awaitHolders("web", "m1")
 		},
 		"which no schedule accepts": func(c *cluster) {
 			tie(c)

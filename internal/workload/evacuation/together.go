@@ -211,7 +211,7 @@ func networkOutages(view *state.View, member string, targets map[string]string) 
 		}
 	}
 	for _, i := range moving {
-		if tie := bridges.Tie(i, targets[i.ID]); tie.Exists() {
+		if tie := bridges.TieInFailure(i, targets[i.ID]); tie.Exists() {
 			outages[i.ID] = tie.String()
 		}
 	}

@@ -64,16 +64,19 @@ func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Ins
 // Apply returns when this member has applied all committed changes of forwards.
 func (s *Service) Apply(ctx context.Context) error { return s.cfg.Reconciler.Apply(ctx) }
 
-// locate returns the member that a new forward belongs to. That is key.MemberID, unless a cluster-wide forward has the
-// address of a member, which cannot float. It fails if a member cannot serve the forward.
-func (s *Service) locate(ctx context.Context, view *raftstore.View, key state.ForwardKey, listen netip.Addr) (string, error) {
+// inspectAll asks the members that would have the rules of a forward about its address.
+func (s *Service) inspectAll(ctx context.Context, view *raftstore.View, key state.ForwardKey, listen netip.Addr) []peer.Result[Inspection] {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
 	floating := key.MemberID == ""
 	inspect := InspectEndpoint.With(fmt.Sprintf("%s?floating=%t", listen, floating))
-	answers := onMembers(ctx, s, view, key, inspect, func() (Inspection, error) {
-		return s.Inspect(ctx, listen, floating)
-	})
+	return onMembers(ctx, s, view, key, inspect, func() (Inspection, error) { return s.Inspect(ctx, listen, floating) })
+}
+
+// locate returns the member that a new forward belongs to. That is key.MemberID, unless a cluster-wide forward has the
+// address of a member, which cannot float. It fails if a member cannot serve the forward.
+func (s *Service) locate(ctx context.Context, view *raftstore.View, key state.ForwardKey, listen netip.Addr) (string, error) {
+	answers := s.inspectAll(ctx, view, key, listen)
 	var owners []*state.Member
 	var neighbor string
 	for _, a := range answers {

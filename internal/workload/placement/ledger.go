@@ -144,7 +144,7 @@ func (l *ledger) candidates(req *Request, s *survey) []Candidate {
 		}
 		s.complete(&c)
 		if l.view.CheckLinked(m.ID, req.Project, req.Devices) != nil {
-			c.Excluded = cmp.Or(c.Excluded, "its links in the mesh do not work yet")
+			c.Excluded = cmp.Or(c.Excluded, state.NoLinks)
 		}
 		c.Capacity = load.subtractFrom(c.Capacity)
 		all = append(all, c)

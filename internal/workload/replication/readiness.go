@@ -276,9 +276,8 @@ func (s *Service) askObstacle(ctx context.Context, view *state.View, r *state.Re
 func (s *Service) CheckReady(ctx context.Context, view *state.View, r *state.Replication) error {
 	i, _ := view.Instance(r.Instance)
 	obstacle := view.MissingVolume(r)
-	_, devices := view.Expand(i)
-	if err := view.CheckLinked(r.Holder, i.Project, devices); err != nil && obstacle == "" && i.Running {
-		obstacle = "its links in the mesh do not work yet"
+	if view.CheckHolderLinked(r, r.Holder) != nil && obstacle == "" && i.Running {
+		obstacle = state.NoLinks
 	}
 	if holder, ok := view.Member(r.Holder); ok && obstacle == "" && i.Running {
 		var err error

@@ -14,10 +14,13 @@ import (
 // as current or protected. bridges is of the same view.
 func Render(read *raftstore.View, bridges *state.OwnBridges, r *state.Replication, now time.Time) api.Replica {
 	shown := render(read.View, r, now)
-	// A tie changes only what is shown: the lease stays armed, and rollouts go by state.View.FailoverState.
+	// A tie, or a holder that has lost its links, changes only what is shown: the lease stays armed, and rollouts go by
+	// state.View.FailoverState.
 	if i, _ := read.Instance(r.Instance); shown.Failover == api.FailoverProtected && shown.FailoverReason == "" {
-		if tie := bridges.Tie(i, r.Holder); tie.Exists() {
+		if tie := bridges.TieInFailure(i, r.Holder); tie.Exists() {
 			shown.Failover, shown.FailoverReason = api.FailoverUnprotected, "it fails over, but "+tie.String()
+		} else if read.CheckHolderLinked(r, r.Holder) != nil {
+			shown.Failover, shown.FailoverReason = api.FailoverUnprotected, "it fails over to "+shown.Holder+", but "+state.NoLinks
 		}
 	}
 	if read.Stale == nil {
