@@ -59,3 +59,8 @@ func (e *Error) Is(target error) bool {
 	text, known := incusTexts[detail]
 	return known && e.Hint == "" && strings.Contains(e.Message, text) // Incus sends no hint either
 }
+
+// IsBeingRemoved is Removing, also for a member that release 0.5.0 has described. That release has only the message.
+func (m *ClusterMember) IsBeingRemoved() bool {
+	return m.Removing || strings.Contains(m.Message, "Being removed: ")
+}

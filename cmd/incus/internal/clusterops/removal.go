@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"incusd/api"
@@ -36,7 +35,7 @@ func repeatRemoval(ctx context.Context, c *client.Client, name string, request f
 	defer pace.Stop()
 	for confirmed := time.Now(); ; <-pace.C {
 		m, _, err := c.Member(ctx, name)
-		if err == nil && !isBeingRemoved(m) { // the request would begin another removal
+		if err == nil && !m.IsBeingRemoved() { // the request would begin another removal
 			return api.Errorf(api.Conflict, "Member %q is not being removed: the removal was canceled or has not begun, "+
 				"or another server has joined with that name", name).WithHint("see incus cluster list before you repeat the command")
 		}
@@ -58,11 +57,6 @@ func repeatRemoval(ctx context.Context, c *client.Client, name string, request f
 				WithHint("see incus cluster list on a member that stays")
 		}
 	}
-}
-
-// isBeingRemoved also reads the message, because release 0.5.0 lacks the field.
-func isBeingRemoved(m *api.ClusterMember) bool {
-	return m.Removing || strings.Contains(m.Message, "Being removed: ")
 }
 
 // isRemovalOpen reports whether the reply to a request leaves the result of the removal open.

@@ -281,7 +281,8 @@ func (f *publishedForward) apply(ctx context.Context, c *client.Client, instance
 	if f.before == nil {
 		post := api.NetworkForwardsPost{ListenAddress: f.address}
 		post.Ports = added
-		if refusal = c.CreateNetworkForward(ctx, f.network, post); !errors.Is(refusal, api.Conflict) {
+		refusal = c.CreateNetworkForward(ctx, f.network, post)
+		if !errors.Is(refusal, api.Conflict) {
 			return refusal
 		}
 	}
