@@ -58,3 +58,14 @@ type EventLogInfo struct {
 	Level   string            `json:"level" yaml:"level"`
 	Context map[string]string `json:"context" yaml:"context"`
 }
+
+// WebhookTest is the result of POST /1.0/webhooks/NAME/test. Incus does not have this call.
+type WebhookTest struct {
+	// Delivered is true if the receiver has accepted the test message.
+	Delivered bool `json:"delivered" yaml:"delivered"`
+	// Status is the receiver's HTTP status. Answer is the beginning of its body, in one line and without the webhook's secrets.
+	Status int    `json:"status,omitempty" yaml:"status,omitempty"`
+	Answer string `json:"answer,omitempty" yaml:"answer,omitempty"`
+	// Error says why there is no status.
+	Error string `json:"error,omitempty" yaml:"error,omitempty"`
+}

@@ -136,6 +136,9 @@ var extensions = [][]string{
 	{ // Logging targets of the type webhook.
 		"server_logging_webhook",
 	},
+	{ // Logging targets that post to a chat service, and the test of a webhook. Incus has neither.
+		"server_logging_chat",
+	},
 	{ // Exports, imports and stored backups.
 		"container_backup", "container_backup_override_pool", "backup_override_name", "backup_override_config", "backup_compression",
 		"backup_compression_algorithm", "projects_compression", "projects_restricted_backups_and_snapshots", "custom_volume_backup", "direct_backup",

@@ -26,3 +26,9 @@ func (c *Client) UpdateWarning(ctx context.Context, uuid string, put api.Warning
 func (c *Client) DeleteWarning(ctx context.Context, uuid string) error {
 	return c.send(ctx, http.MethodDelete, nil, "", "warnings", uuid)
 }
+
+// TestWebhook makes the server, or the target member, send a test message to the logging target with that name. A receiver that
+// refuses the message, or does not answer, is no error.
+func (c *Client) TestWebhook(ctx context.Context, name string) (*api.WebhookTest, error) {
+	return decoded[api.WebhookTest](c.Query(ctx, http.MethodPost, c.path(nil, "webhooks", name, "test"), nil, ""))
+}

@@ -61,6 +61,7 @@ var actions = map[string]string{
 	"POST " + pathRollout + "/plan":                     "plan",
 	"POST " + pathRollout + "/state":                    "change-state",
 	"POST " + pathRollout + "/packages":                 "upload",
+	"POST /1.0/webhooks/{name}/test":                    "test",
 	"PUT /internal/shutdown":                            "shutdown",
 	"GET /internal/cluster/backup":                      "backup",
 	"PUT /internal/cluster/restore":                     "restore",

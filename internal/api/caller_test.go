@@ -36,6 +36,7 @@ var mayCall = map[string]Callers{
 	"PUT /1.0/warnings/{uuid}":                     administrators,
 	"PATCH /1.0/warnings/{uuid}":                   administrators,
 	"DELETE /1.0/warnings/{uuid}":                  administrators,
+	"POST /1.0/webhooks/{name}/test":               administrators,
 	"GET /internal/build":                          trusted,
 	"GET /internal/cluster/log":                    administrators,
 	"GET /internal/ready":                          UnixSocket,

@@ -23,6 +23,7 @@ import (
 	"incusd/internal/server/audit"
 	"incusd/internal/server/events"
 	"incusd/internal/server/operations"
+	"incusd/internal/server/webhook"
 	"incusd/internal/state"
 	"incusd/internal/tokens"
 	"incusd/internal/trust"
@@ -73,6 +74,7 @@ type Config struct {
 	History         *history.Recorder
 	Operations      *operations.Registry
 	Events          *events.Hub
+	DialWebhook     webhook.Dialer
 	Entities        Entities
 	Forwards        *forwards.Service
 	ACLs            *acls.Service

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -169,6 +170,7 @@ func uses(t *testing.T) map[string]useOf {
 		"PUT /1.0/warnings/{uuid}":                                 {"/1.0/warnings/w1", `{"status":"acknowledged"}`, true},
 		"PATCH /1.0/warnings/{uuid}":                               {"/1.0/warnings/w1", `{"status":"acknowledged"}`, true},
 		"DELETE /1.0/warnings/{uuid}":                              {"/1.0/warnings/w1", "", true},
+		"POST /1.0/webhooks/{name}/test":                           {"/1.0/webhooks/ops/test", "", true},
 		"DELETE /internal/unknown-images/{fingerprint}":            {path: "/internal/unknown-images/" + unknownImage},
 		"PUT /internal/cluster/address":                            {body: `{"address":"127.0.0.9:8443"}`, cluster: true},
 		"POST /internal/cluster/transfer-leader":                   {body: `{"member":"node2"}`, cluster: true},
@@ -322,6 +324,12 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 				b.secondServer("node2")
 				b.secondServer("node3")
 				names = strings.NewReplacer("PACKAGE", b.uploadPackage("9.0.0", "amd64").ID)
+			}
+			if strings.Contains(name, "/webhooks") {
+				b.mustPropose(state.KindConfigSet, state.ConfigSet{Set: map[string]string{
+					"logging.ops.target.type": "webhook", "logging.ops.target.address": "http://localhost/hook",
+				}})
+				b.server.cfg.DialWebhook = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 			}
 			if name == "POST /1.0/cluster/rollout/state" {
 				b.send("POST", pathRollout, calls["POST "+pathRollout].body, http.StatusOK)

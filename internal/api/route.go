@@ -302,6 +302,7 @@ func routeTable() []Route {
 		{"PUT", "/1.0/warnings/{uuid}", administrators, anyMember, withBody((*Server).warningPut)},
 		{"PATCH", "/1.0/warnings/{uuid}", administrators, anyMember, withBody((*Server).warningPut)},
 		{"DELETE", "/1.0/warnings/{uuid}", administrators, anyMember, (*Server).warningDelete},
+		{"POST", "/1.0/webhooks/{name}/test", administrators, thisMember, confirmed(withView((*Server).webhookTestPost))},
 
 		{"GET", "/internal/build", trusted, thisMember, (*Server).buildGet},
 		{"GET", "/internal/ready", local, anyMember, (*Server).readyGet},

@@ -5,9 +5,11 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/config"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/membership"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/webhook"
 )
 
 func warningURL(w api.Warning) string { return resource("warnings", w.UUID) }
@@ -44,4 +46,11 @@ func (s *Server) warningPut(c *call, put api.WarningPut) (reply, error) {
 // warningDelete deletes a warning: DELETE /1.0/warnings/UUID.
 func (s *Server) warningDelete(c *call) (reply, error) {
 	return empty, s.cfg.Members.DeleteWarning(c.Context(), c.name("uuid"), c.caller.requestor())
+}
+
+// webhookTestPost sends a test message from this member: POST /1.0/webhooks/NAME/test. Like a delivery, it needs no quorum.
+func (s *Server) webhookTestPost(c *call, view *raftstore.View) (reply, error) {
+	location, _ := s.name(view)
+	result, err := webhook.Test(c.Context(), s.cfg.DialWebhook, view.ConfigFrom(config.LoggingPrefix), c.name("name"), location)
+	return ok(view, result), err
 }

@@ -18,13 +18,29 @@ import (
 const (
 	// LoggingPrefix begins the keys of logging targets, logging.NAME.OPTION.
 	LoggingPrefix = "logging."
-	// MaxWebhooks bounds the logging targets of the type webhook.
+	// MaxWebhooks bounds the logging targets that are webhooks.
 	MaxWebhooks = 16
 
 	webhookType = "webhook"
 	// hiddenPath is shown in place of the credentials, path and query of a target's address.
 	hiddenPath = "/[redacted]"
 )
+
+// The types of the webhooks that post one line of text to a chat service.
+const (
+	Slack      = "slack"
+	Mattermost = "mattermost"
+	Discord    = "discord"
+	Ntfy       = "ntfy"
+)
+
+// alertActions are the lifecycle actions that a chat gets by default. All events would bury them, and exceed its rate limit.
+const alertActions = "warning-created,warning-resolved,instance-promoted"
+
+// IsChat reports whether a value of logging.NAME.target.type names a chat service.
+func IsChat(kind string) bool {
+	return kind == Slack || kind == Mattermost || kind == Discord || kind == Ntfy
+}
 
 var (
 	onlyWebhooks = support.Gap{Reason: "the target types loki and syslog are not supported", When: support.ValueIn("loki", "syslog")}
@@ -36,21 +52,27 @@ var (
 
 var loggingKeys = keys.Table{
 	keys.New("logging.*.lifecycle.projects", list, "", "Projects whose lifecycle events are sent; all if unset"),
-	keys.New("logging.*.lifecycle.types", list, "", "Prefixes of the lifecycle actions that are sent, such as `warning`; all if unset"),
+	keys.New("logging.*.lifecycle.types", list, "",
+		"Prefixes of the lifecycle actions that are sent. If unset, a `webhook` gets all, and a chat `"+alertActions+"`"),
 	keys.New("logging.*.logging.level", logLevel, "info", "Minimum level of the log messages that are sent"),
 	keys.New("logging.*.target.address", keys.String.As("URL"), "",
 		"URL of the [webhook](../how-to/monitoring.md#notifications); only its scheme and host are shown").Secret(),
 	keys.New("logging.*.target.ca_cert", pem, "", "Certificates to trust for the webhook, in place of the host's"),
-	keys.New("logging.*.target.password", password, "", "Password for HTTP basic authentication; shown as `true`").Secret(),
-	keys.New("logging.*.target.retry", between(0, 100), "3", "How often a failed delivery is repeated"),
-	keys.New("logging.*.target.type", keys.OneOf(webhookType, "loki", "syslog"), "", "Kind of receiver").WithGap(onlyWebhooks),
+	keys.New("logging.*.target.password", password, "",
+		"Password for HTTP basic authentication, or without a user name an access token of ntfy; shown as `true`").Secret(),
+	keys.New("logging.*.target.retry", between(0, 100), "3",
+		"How often a failed delivery is repeated. A `Retry-After` header extends the delay, to at most an hour"),
+	keys.New("logging.*.target.type", keys.OneOf(webhookType, Slack, Mattermost, Discord, Ntfy, "loki", "syslog"), "",
+		"Kind of receiver. A `webhook` gets each event as JSON. A chat gets one line of text, without mentions or markup, at the URL of "+
+			"its incoming webhook or ntfy topic").WithGap(onlyWebhooks),
 	keys.New("logging.*.target.username", header, "", "User name for HTTP basic authentication"),
-	keys.New("logging.*.types", eventTypes, "lifecycle,logging", "Types of the events that are sent").WithGap(noACLEvents),
+	keys.New("logging.*.types", eventTypes, "",
+		"Types of the events that are sent. If unset, a `webhook` gets `lifecycle,logging`, and a chat `lifecycle`").WithGap(noACLEvents),
 }
 
-// A Webhook has the keys of a logging target of the type webhook.
+// A Webhook has the keys of a logging target of the type webhook, or of a chat.
 type Webhook struct {
-	Name string
+	Name, Type string
 	// Invalid says why the target cannot be used. It has no secret.
 	Invalid error
 
@@ -65,19 +87,24 @@ type Webhook struct {
 	Level                    string
 }
 
-// Webhooks returns the logging targets that have the type webhook and an address, by name.
+// Webhooks returns the logging targets that have a supported type and an address, by name.
 func Webhooks(values map[string]string) (hooks []Webhook) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		name := targetOf(key)
 		prefix := LoggingPrefix + name + "."
-		if key != prefix+"target.address" || values[key] == "" || values[prefix+"target.type"] != webhookType {
+		kind := values[prefix+"target.type"]
+		if key != prefix+"target.address" || values[key] == "" || kind != webhookType && !IsChat(kind) {
 			continue
+		}
+		types, actions := "lifecycle,logging", ""
+		if IsChat(kind) {
+			types, actions = "lifecycle", alertActions
 		}
 		get := func(option string) string { return Get(values, prefix+option) }
 		hook := Webhook{
-			Name: name, Username: get("target.username"), Password: get("target.password"), Level: get("logging.level"),
-			Retries: int(GetInt(values, prefix+"target.retry")), Types: api.ParseList(get("types")),
-			Actions: api.ParseList(get("lifecycle.types")), Projects: api.ParseList(get("lifecycle.projects")),
+			Name: name, Type: kind, Username: get("target.username"), Password: get("target.password"), Level: get("logging.level"),
+			Retries: int(GetInt(values, prefix+"target.retry")), Types: api.ParseList(cmp.Or(get("types"), types)),
+			Actions: api.ParseList(cmp.Or(get("lifecycle.types"), actions)), Projects: api.ParseList(get("lifecycle.projects")),
 		}
 		if certificates := get("target.ca_cert"); certificates != "" {
 			hook.Roots = x509.NewCertPool()
@@ -145,10 +172,13 @@ func CheckWebhooks(after, changes map[string]string) (warnings []string, err err
 			return nil, api.Errorf(api.ConfigInvalid, "Invalid logging target %q: %v", hook.Name, hook.Invalid).
 				WithHint("see the notifications in docs/how-to/monitoring.md")
 		}
+		if level := LoggingPrefix + hook.Name + ".logging.level"; changes[level] != "" && !slices.Contains(hook.Types, api.EventLogging) {
+			warnings = append(warnings, fmt.Sprintf("%+.100q has no effect unless the target's key types includes logging", level))
+		}
 		delete(touched, hook.Name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(touched)) {
-		warnings = append(warnings, fmt.Sprintf("The logging target %+.80q has no effect without target.type=webhook and target.address", name))
+		warnings = append(warnings, fmt.Sprintf("The logging target %+.80q has no effect without a supported target.type and a target.address", name))
 	}
 	return warnings, nil
 }

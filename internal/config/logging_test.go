@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"incusd/internal/base/collect"
 )
 
 func TestAddressOfALoggingTargetIsShownWithoutSecrets(t *testing.T) {
@@ -38,6 +40,8 @@ func TestCheckWebhooksRefusesWhatCannotWork(t *testing.T) {
 		want   string
 	}{
 		{hook("a", "webhook", "https://example.org/secret", ""), "[] <nil>"},
+		{hook("a", Discord, "https://example.org/secret", ""), "[] <nil>"},
+		{collect.Merge(hook("a", Slack, "https://example.org", ""), map[string]string{"logging.a.logging.level": "error"}), "types includes logging"},
 		{hook("a", "webhook", "", ""), "has no effect without"},
 		{hook("a", "syslog", "udp://example.org:514", ""), "has no effect without"},
 		{hook("a", "webhook", "example.org/secret", ""), "must be an HTTP or HTTPS URL"},

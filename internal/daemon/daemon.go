@@ -438,6 +438,7 @@ func (d *Daemon) buildServices() error {
 		Audit:           d.audit,
 		Operations:      d.operations,
 		Events:          d.events,
+		DialWebhook:     d.cfg.Dial,
 		Entities:        d.entities,
 		Forwards:        forwards.New(forwards.Config{Env: d.env, Reconciler: d.forwarder, Peer: d.peers.To}),
 		ACLs:            d.acls,

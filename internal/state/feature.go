@@ -86,6 +86,7 @@ const (
 // Features of command version 6. It is unreleased, so new features belong here.
 const (
 	FeatureBackupInventory   Feature = 6 // the ID of every backup is recorded, also after a move of its subject
+	FeatureChats             Feature = 6 // logging targets of the chat types, to which an older member would send nothing
 	FeatureCleanShutdown     Feature = 6 // an owner that shuts down releases its protected instances to their holders
 	FeatureClosedProjects    Feature = 6 // by default, the NICs of a restricted project are confined, and their addresses filtered
 	FeatureConditionalDelete Feature = 6 // EntityDelete.Expect

@@ -28,7 +28,7 @@ var unbounded = map[string][]string{
 	"the cluster's log, snapshots and events": {
 		"api/error.go", "internal/api/events.go", "internal/api/project_authorization.go", "internal/controller/env.go",
 		"internal/raftstore/excluded.go", "internal/state/entry.go", "internal/state/persist.go", "internal/tokens/invitation.go",
-		"internal/tokens/tokens.go",
+		"internal/tokens/tokens.go", "internal/server/webhook/chat.go",
 	},
 	"a configuration value, whose length is limited, into strings": {
 		"internal/workload/health/check.go",

@@ -191,6 +191,12 @@ func seal(now, changes map[string]string) error {
 
 // checkWebhooks refuses a logging target whose keys do not fit together, and warns of one that has no effect yet.
 func checkWebhooks(ctx context.Context, view *raftstore.View, changes map[string]string) error {
+	for key, value := range changes {
+		isType := strings.HasPrefix(key, config.LoggingPrefix) && strings.HasSuffix(key, ".target.type")
+		if isType && config.IsChat(value) && !view.Has(state.FeatureChats) {
+			return api.Errorf(api.UpgradeUnfinished, "A logging target cannot have the type %s until all members are upgraded", value)
+		}
+	}
 	after := collect.Merge(view.ConfigFrom(config.LoggingPrefix), changes)
 	warnings, err := config.CheckWebhooks(after, changes)
 	support.Warn(ctx, warnings)

@@ -256,10 +256,16 @@ func TestEachEventReachesAWebhookOnceWhoeverLeads(t *testing.T) {
 		fixture.Must(t, m2.Do(c.Context(), "PUT", "/1.0", api.ServerPut{Config: shown.Config}, nil)) // the placeholders change nothing
 		fixture.RequireMentions(t, fixture.SetConfig(m2, "logging.ops.target.address", "http://other/[redacted]"), "placeholder")
 
+		var tested api.WebhookTest
+		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/webhooks/ops/test?target=m2", nil, &tested))
+		if want := (api.WebhookTest{Delivered: true, Status: http.StatusOK}); tested != want {
+			t.Errorf("the test has the result %+v", tested)
+		}
+
 		post := fixture.EmptyInstance("c1")
 		post.Config = api.ConfigMap{"healthcheck.tcp": "80", "healthcheck.interval": "1s"}
 		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/instances?target=m2", post))
-		requireHeard("instance-unhealthy <nil>", "warning-created "+state.WarnUnhealthy)
+		requireHeard("instance-unhealthy <nil>", "warning-created "+state.WarnUnhealthy, "webhook-test <nil>")
 		_, err = fixture.TransferLeadership(m2, "m3")
 		fixture.Must(t, err)
 		m3 := c.Servers()[2]

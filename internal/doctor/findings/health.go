@@ -42,7 +42,7 @@ func (d *diagnosis) health() {
 		d.outages(m)
 		d.repeatWarnings(InstanceUnhealthy, m, describeUnhealthy)
 		d.repeatWarnings(NotificationsDropped, m,
-			withStep("", "Check that this member reaches the receiver, and check the keys logging.* in incus config show"))
+			withStep("", "See the receiver's answer with `incus warning test WEBHOOK --target MEMBER`, and check the keys logging.* in incus config show"))
 	}
 }
 

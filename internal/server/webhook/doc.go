@@ -1,4 +1,4 @@
-// Package webhook posts this member's events to the logging targets of the type webhook.
+// Package webhook posts this member's events to the logging targets: as JSON, or as one line in the format of a chat service.
 //
 // A member sends only the events that originate on it: those of the log entries that it has proposed, and those that are not in
 // the log. Each event therefore has one sender, whoever leads the cluster, and delivery needs no quorum.

@@ -24,9 +24,11 @@ const warningInterval = 10 * time.Second
 // Config has the dependencies of Sender.Run.
 type Config struct {
 	controller.Env
-	// Dial connects to a receiver or its proxy.
-	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	Dial Dialer
 }
+
+// A Dialer connects to a receiver or its proxy.
+type Dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // A Sender has the webhooks of this member. The zero value has none until Run is called. Its other methods neither block nor log,
 // so a log handler may call them.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -28,6 +27,8 @@ const (
 	// The delay before a retry doubles from minRetryDelay to maxRetryDelay.
 	minRetryDelay = 10 * time.Second
 	maxRetryDelay = 5 * time.Minute
+	// maxRetryAfter bounds the longer delay that a receiver may ask for.
+	maxRetryAfter = time.Hour
 	// problemTime is how long a drop is reported although later events are delivered.
 	problemTime = 10 * time.Minute
 	// maxResponse bounds what is read of a response's headers, and of its body.
@@ -135,21 +136,11 @@ func (t *target) hasDeliveredSince(when time.Time) bool {
 
 // deliver posts an event, with retries. All attempts have the same idempotency key.
 func (t *target) deliver(ctx context.Context, e api.Event) error {
-	body, err := json.Marshal(e)
-	if err != nil {
-		return err
-	}
 	key := uuid.NewString()
 	for retries, delay := 0, minRetryDelay; ; retries, delay = retries+1, min(2*delay, maxRetryDelay) {
 		hook := t.hook.Load()
-		if hook.Invalid != nil {
-			return hook.Invalid
-		}
-		status, err := t.post(ctx, hook, key, body)
-		if err == nil && status/100 != 2 {
-			err = fmt.Errorf("the receiver answered with the HTTP status %d", status)
-		}
-		if err == nil || isFinal(status) || retries >= hook.Retries || !wait.Sleep(ctx, delay) {
+		got, err := t.post(ctx, hook, key, e)
+		if err == nil || hook.Invalid != nil || isFinal(got.status) || retries >= hook.Retries || !wait.Sleep(ctx, max(delay, got.retryAfter)) {
 			return err
 		}
 	}
@@ -161,21 +152,35 @@ func isFinal(status int) bool {
 	return status != 0 && !isTemporary
 }
 
-// post makes one attempt. Unlike an http.Client, a bare Transport follows no redirect, and keeps the URL out of its errors.
-func (t *target) post(ctx context.Context, hook *config.Webhook, key string, body []byte) (status int, err error) {
+// An answer is the response to one attempt. It is zero if there was none.
+type answer struct {
+	status     int
+	retryAfter time.Duration
+	// body may repeat secrets.
+	body string
+}
+
+// post makes one attempt, and fails unless the receiver accepts the event. Unlike an http.Client, a bare Transport follows no
+// redirect, and keeps the URL out of its errors.
+func (t *target) post(ctx context.Context, hook *config.Webhook, key string, e api.Event) (answer, error) {
+	if hook.Invalid != nil {
+		return answer{}, hook.Invalid
+	}
+	m, err := encode(hook, e)
+	if err != nil {
+		return answer{}, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "", bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "", bytes.NewReader(m.body))
 	if err != nil {
-		return 0, err
+		return answer{}, err
 	}
-	request.URL = hook.URL
-	request.Header.Set("Content-Type", "application/json")
+	request.URL = &m.url
+	request.Header.Set("Content-Type", m.contentType)
 	request.Header.Set("Idempotency-Key", key)
-	if password, _ := hook.URL.User.Password(); hook.Username+hook.Password != "" {
-		request.SetBasicAuth(hook.Username, hook.Password)
-	} else if hook.URL.User != nil {
-		request.SetBasicAuth(hook.URL.User.Username(), password)
+	if username, password := credentials(hook); username+password != "" {
+		request.SetBasicAuth(username, password)
 	}
 	if t.transportOf != hook {
 		t.closeConnection()
@@ -187,11 +192,24 @@ func (t *target) post(ctx context.Context, hook *config.Webhook, key string, bod
 	}
 	response, err := t.transport.RoundTrip(request)
 	if err != nil {
-		return 0, fmt.Errorf("%+.200q", err) // the receiver may have chosen parts of the text
+		return answer{}, fmt.Errorf("%+.200q", redact(hook, err.Error())) // the receiver may have chosen parts of the text
 	}
 	defer response.Body.Close()
-	_, _ = io.CopyN(io.Discard, response.Body, maxResponse) // so that the connection can be reused
-	return response.StatusCode, nil
+	body, _ := io.ReadAll(io.LimitReader(response.Body, maxResponse)) // the status alone decides
+	got := answer{status: response.StatusCode, retryAfter: retryAfter(response.Header.Get("Retry-After")), body: string(body)}
+	if got.status/100 != 2 {
+		return got, fmt.Errorf("the receiver answered with the HTTP status %d", got.status)
+	}
+	return got, nil
+}
+
+// retryAfter returns the delay in a Retry-After header, which has seconds or a date. It is not positive for any other text.
+func retryAfter(header string) time.Duration {
+	delay, _ := time.ParseDuration(header + "s")
+	if date, err := http.ParseTime(header); err == nil {
+		delay = time.Until(date)
+	}
+	return min(delay, maxRetryAfter)
 }
 
 func (t *target) closeConnection() {

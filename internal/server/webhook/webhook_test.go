@@ -36,9 +36,11 @@ func hooksWith(options ...string) []config.Webhook {
 
 func TestKeysSelectTheEvents(t *testing.T) {
 	for options, want := range map[string]string{
-		"":                                 "web member warning info error",
-		"types=lifecycle":                  "web member warning",
-		"types=logging logging.level=warn": "error",
+		"":                  "web member warning info error",
+		"target.type=slack": "warning",
+		"target.type=ntfy types=lifecycle,logging logging.level=error lifecycle.types=instance": "web error",
+		"types=lifecycle":                                          "web member warning",
+		"types=logging logging.level=warn":                         "error",
 		"lifecycle.types=warning,instance-started types=lifecycle": "web warning",
 		"lifecycle.projects=shop types=lifecycle":                  "member warning",
 	} {

@@ -139,6 +139,8 @@ func serverEndpoints() map[string]endpoint {
 		"PUT /1.0/warnings/{uuid}":    describe("Set the status of a warning", accepts[api.WarningPut](), done),
 		"PATCH /1.0/warnings/{uuid}":  describe("Set the status of a warning", accepts[api.WarningPut](), done),
 		"DELETE /1.0/warnings/{uuid}": describe("Delete a warning", done),
+
+		"POST /1.0/webhooks/{name}/test": describe("Send a test message to a logging target", target, returns[api.WebhookTest]()),
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 // NewCommand returns "incus warning".
 func NewCommand(a *cli.App) *cobra.Command {
 	return cli.NewGroup("warning", "Manage warnings",
-		listCommand(a), showCommand(a), acknowledgeCommand(a), deleteCommand(a))
+		listCommand(a), showCommand(a), acknowledgeCommand(a), deleteCommand(a), testCommand(a))
 }
 
 func listCommand(a *cli.App) *cobra.Command {

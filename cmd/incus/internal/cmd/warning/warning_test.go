@@ -154,3 +154,20 @@ func TestIDSelectsAWarningUnlessItIsAmbiguous(t *testing.T) {
 	s.Reply("PUT /1.0/warnings/0a0a0a0a-1", struct{}{})
 	s.MustRun(t, "", "warning", "ack", "local:0a0a0a0a")
 }
+
+func TestWarningTestShowsTheReceiversAnswer(t *testing.T) {
+	for want, result := range map[string]api.WebhookTest{
+		"accepted the test message with 200 OK: ok\n":                            {Delivered: true, Status: 200, Answer: "ok"},
+		"with 400 Bad Request: no_text\nHint: check the address":                 {Status: 400, Answer: "no_text"},
+		"with 429 Too Many Requests\nHint: the receiver is busy":                 {Status: 429},
+		"not reached the receiver: refused\nHint: check logging.ops.target.addr": {Error: "refused"},
+	} {
+		s := withWarnings(t, true)
+		s.Reply("POST /1.0/webhooks/ops/test", result)
+		s.Run("", "warning", "test", "ops", "--target", "node2")
+		said, requests := s.Stdout.String()+s.Stderr.String(), strings.Join(s.Lines(), "\n")
+		if !strings.Contains(said, want) || (s.ExitCode == 0) != result.Delivered || !strings.Contains(requests, "target=node2") {
+			t.Errorf("%+v: exit code %d after %q: %s", result, s.ExitCode, requests, said)
+		}
+	}
+}
