@@ -71,7 +71,8 @@ type Device struct {
 	Port           int
 	// Peers is by public key.
 	Peers map[string]Peer
-	// Problem is a failure despite which the interface works: its firewall rules are missing, or it has its former port.
+	// Problem is a failure despite which the interface works: its firewall rules or its routing rule are missing, or it has its
+	// former port.
 	Problem error
 	// LacksRules says that nothing may confine the addresses in Config.Invited.
 	LacksRules bool
@@ -97,7 +98,7 @@ func (i *Interface) Ensure(ctx context.Context, cfg Config) (Device, error) {
 	if err := i.activate(link, cfg); err != nil {
 		return Device{}, err
 	}
-	device.Problem, device.LacksRules = errors.Join(device.Problem, unfiltered), unfiltered != nil
+	device.Problem, device.LacksRules = errors.Join(device.Problem, unfiltered, keepMainTable(cfg.Prefix)), unfiltered != nil
 	return device, nil
 }
 
@@ -213,7 +214,8 @@ func (i *Interface) setAddresses(link netlink.Link, cfg Config) error {
 	return nil
 }
 
-// Remove deletes the interface and its firewall rules. The route of the prefix stays, because a tunnel may still send there.
+// Remove deletes the interface and its firewall rules. The route and the routing rule of the prefix stay, because a tunnel may
+// still send there.
 func (i *Interface) Remove(ctx context.Context) error {
 	link, err := netlink.LinkByName(i.name)
 	if err == nil {
@@ -229,7 +231,9 @@ func (i *Interface) Remove(ctx context.Context) error {
 	return i.setChains(ctx, chains)
 }
 
-// Unroute deletes the route of a prefix that no tunnel has used.
+// Unroute deletes the route and the routing rule of a prefix that no tunnel has used.
 func (*Interface) Unroute(prefix netip.Prefix) {
 	_ = netlink.RouteDel(unreachable(prefix)) // it may be missing, and does no harm if it stays
+	rules, _ := netlink.RuleList(netlink.FAMILY_V6)
+	deleteOwnRules(rules, prefix)
 }
