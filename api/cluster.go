@@ -57,6 +57,9 @@ type ClusterMembersPost struct {
 	// MeshEndpoint is where the members of a mesh reach the new server; see SplitMeshEndpoint. Without it, the server must
 	// reach them. Incus does not have this field.
 	MeshEndpoint string `json:"mesh_endpoint,omitempty" yaml:"mesh_endpoint,omitempty"`
+	// MeshPort is the UDP port on which the new server listens in a mesh, and becomes its cluster.mesh_port. Incus does not have
+	// this field.
+	MeshPort uint16 `json:"mesh_port,omitempty" yaml:"mesh_port,omitempty"`
 }
 
 // ClusterMemberPost is POST /1.0/cluster/members/NAME: rename.

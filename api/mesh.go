@@ -58,7 +58,7 @@ type Mesh struct {
 	// Prefix has the addresses of the mesh.
 	Prefix string     `json:"prefix" yaml:"prefix"`
 	Peers  []MeshPeer `json:"peers" yaml:"peers"`
-	// Port is the cluster.mesh_port that the server inherits from the member that it replaces; 0 if there is none.
+	// Port is the cluster.mesh_port of the server, from its token or from the member that it replaces; 0 if there is none.
 	Port int `json:"port,omitempty" yaml:"port,omitempty"`
 }
 

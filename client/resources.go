@@ -111,7 +111,7 @@ func (c *Client) CreateReplacementToken(ctx context.Context, name string) (*Join
 }
 
 // CreateMemberToken issues a join token with any of the options in post. It fails with api.UpgradeUnfinished if the server does not
-// support a witness or a mesh endpoint that post asks for.
+// support a witness, a mesh endpoint or a mesh port that post asks for.
 func (c *Client) CreateMemberToken(ctx context.Context, post api.ClusterMembersPost) (*JoinToken, error) {
 	op, err := c.issue(ctx, "join token", post, "cluster", "members")
 	if err != nil {
@@ -124,6 +124,8 @@ func (c *Client) CreateMemberToken(ctx context.Context, post api.ClusterMembersP
 		ignored = "witnesses"
 	case post.MeshEndpoint != "" && endpoint == "":
 		ignored = "a mesh"
+	case post.MeshPort != 0 && op.Metadata["meshPort"] == nil:
+		ignored = "a mesh port in a join token"
 	default:
 		return joinToken(op)
 	}

@@ -48,7 +48,7 @@ func (s *Server) membersPost(c *call, req api.ClusterMembersPost) (reply, error)
 	if _, err := clustered(s.cfg.Store.Local(), nil); err != nil {
 		return reply{}, err
 	}
-	issuer := s.cfg.Tokens.ForEndpoint(req.MeshEndpoint)
+	issuer := s.cfg.Tokens.ForMesh(req.MeshEndpoint, req.MeshPort)
 	issue := issuer.Issue
 	switch {
 	case req.Replace && req.Witness:

@@ -251,7 +251,7 @@ func (a *applicant) checkMesh(view *raftstore.View) {
 func meshFor(view *raftstore.View, a *applicant) *api.Mesh {
 	mesh := &api.Mesh{Prefix: view.MeshPrefix().String()}
 	if a.token != nil {
-		mesh.Port = view.InheritedMeshPort(a.token)
+		mesh.Port = view.MeshPortOf(a.token)
 	}
 	for _, m := range view.MeshMembers() {
 		if m.ID != a.replaces() {

@@ -96,7 +96,7 @@ func samples() []sample {
 	invitation := token
 	invitation.Client = &ClientGrant{Restricted: true, Projects: []string{"default"}, Description: "text"}
 	returning := token
-	returning.Returns, returning.Witness, returning.MeshEndpoint = true, true, "203.0.113.7"
+	returning.Returns, returning.Witness, returning.MeshEndpoint, returning.MeshPort = true, true, "203.0.113.7", 51820
 	return []sample{
 		{KindClusterInit, 1, ClusterInit{ClusterID: "c1", Member: member}},
 		{KindClusterEnable, 1, ClusterEnable{MemberID: "id1", Name: "node1", Address: "10.0.0.1:8443", Certificate: "cert", Key: "key"}},
@@ -310,7 +310,7 @@ func samples() []sample {
 
 // additions names the newest golden file of each kind that got a field without a new version. The earlier files stay.
 var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate: "-former",
-	KindTokenIssue: "-mesh", KindMemberAdmit: "-mesh", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
+	KindTokenIssue: "-port", KindMemberAdmit: "-mesh", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
 	KindLeaseChange: "-timeout", KindHostAddresses: "-subnets", KindMeshReport: "-lost",
@@ -346,7 +346,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case strings.HasSuffix(path, ".Token."+invited) && !strings.HasPrefix(path, KindTokenInvite):
 	case (strings.HasSuffix(path, ".Token.Returns") || strings.HasSuffix(path, ".Token.Witness")) && !strings.HasPrefix(path, KindTokenIssue):
 	case strings.HasSuffix(path, ".Token.Mesh"): // the command derives it
-	case strings.HasSuffix(path, ".Token.MeshEndpoint") && !strings.HasPrefix(path, KindTokenIssue):
+	case (strings.HasSuffix(path, ".Token.MeshEndpoint") || strings.HasSuffix(path, ".Token.MeshPort")) && !strings.HasPrefix(path, KindTokenIssue):
 	case strings.HasSuffix(path, ".Member.Witness"): // a first member is never a witness
 	case path == KindImageReplace+".Image.ProjectProfiles": // inherited from the old build
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner

@@ -115,6 +115,7 @@ const (
 	FeatureSuspensions       Feature = 6 // Protection.Suspended, by which the age of a replica is judged at its owner's failure
 	FeatureTenantHostNames   Feature = 6 // by default, a network that tenants can use does not serve the host's /etc/hosts
 	FeatureTestedKeys        Feature = 6 // Instance.TestedKeys
+	FeatureTokenPort         Feature = 6 // Token.MeshPort
 )
 
 // Has reports whether every member supports a feature.

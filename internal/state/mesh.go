@@ -122,21 +122,21 @@ func (v *View) MeshMembers() []*Member {
 }
 
 // MeshOf returns the mesh as a join token describes it; nil if there is none.
-func (v *View) MeshOf(t *Token) *api.Mesh { return v.withInheritedPort(v.meshContacts(), t) }
+func (v *View) MeshOf(t *Token) *api.Mesh { return v.withPortOf(v.meshContacts(), t) }
 
-// InheritedMeshPort returns the cluster.mesh_port of the member that a token replaces; 0 if there is none.
-func (v *View) InheritedMeshPort(t *Token) int {
-	if replaced, replaces := v.Member(t.Replaces); replaces {
+// MeshPortOf returns the cluster.mesh_port of a token's server: the chosen one, or that of the member that it replaces; 0 if there is none.
+func (v *View) MeshPortOf(t *Token) int {
+	if replaced, replaces := v.Member(t.Replaces); replaces && t.MeshPort == 0 {
 		return replaced.MeshPeer().Port
 	}
-	return 0
+	return int(t.MeshPort)
 }
 
-func (v *View) withInheritedPort(contacts *api.Mesh, t *Token) *api.Mesh {
+func (v *View) withPortOf(contacts *api.Mesh, t *Token) *api.Mesh {
 	if contacts == nil {
 		return nil
 	}
-	return &api.Mesh{Prefix: contacts.Prefix, Peers: contacts.Peers, Port: v.InheritedMeshPort(t)}
+	return &api.Mesh{Prefix: contacts.Prefix, Peers: contacts.Peers, Port: v.MeshPortOf(t)}
 }
 
 // meshContacts returns the members that a join token names; nil without a mesh. It prefers those that a server at another site
@@ -236,7 +236,7 @@ func (tx *transaction) refreshMeshContacts() {
 	for _, t := range tokenTable.list(tx.Txn, "name") {
 		if t.Client == nil {
 			t = t.Clone()
-			t.Mesh = tx.view().withInheritedPort(contacts, t)
+			t.Mesh = tx.view().withPortOf(contacts, t)
 			tokenTable.put(tx, t)
 		}
 	}

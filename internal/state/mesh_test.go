@@ -118,8 +118,12 @@ func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
 	w := withOverlay(t)
 	w.enableMesh()
 	issue := w.tokenBody("t", "node4")
-	issue.Token.MeshEndpoint = "203.0.113.7"
+	issue.Token.MeshEndpoint, issue.Token.MeshPort = "203.0.113.7", 51820
+	if issue.requires() != FeatureTokenPort {
+		t.Error("a member of release 0.5.0 would have to read the port")
+	}
 	w.must(KindTokenIssue, issue)
+	w.must(KindMeshReport, MeshReport{}) // it rewrites the mesh in the token
 	w.claim("t", "node4", "fp4")
 	admit := admitBody("id4", "node4", "fp4")
 	admit.MeshKey = w.meshKey("own")
@@ -129,7 +133,7 @@ func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
 	prefix, m := w.s.View().MeshPrefix(), w.member("id4")
 	invited := InvitedIdentity(prefix, issue.Token.Secret)
 	want := api.MeshPeer{
-		Name: "node4", Number: m.Number, Address: m.Address, Endpoint: "203.0.113.7",
+		Name: "node4", Number: m.Number, Address: m.Address, Endpoint: "203.0.113.7", Port: 51820,
 		Key: invited.PublicKey, NextKey: admit.MeshKey, Invited: invited.Address.String(),
 	}
 	if got := m.MeshPeer(); got != want || !m.MeshPending {

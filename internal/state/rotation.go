@@ -164,7 +164,7 @@ func (tx *transaction) reissueTokens(b *ClusterCertificate) error {
 		next := &Token{
 			Hash: r.NewHash, Secret: r.NewSecret, Name: t.Name, Operation: r.NewOperation, Issuer: t.Issuer, Fingerprint: b.Fingerprint,
 			Addresses: t.Addresses, CreatedAt: tx.now, ExpiresAt: t.ExpiresAt, Replaces: t.Replaces,
-			Client: t.Client, Mesh: t.Mesh, MeshEndpoint: t.MeshEndpoint,
+			Client: t.Client, Mesh: t.Mesh, MeshEndpoint: t.MeshEndpoint, MeshPort: t.MeshPort,
 		}
 		if tx.has(featureMesh) { // earlier versions have forgotten what the token admits
 			next.Returns, next.Witness = t.Returns, t.Witness

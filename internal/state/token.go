@@ -40,6 +40,8 @@ type Token struct {
 	// Mesh names members of the cluster's mesh, and MeshEndpoint is where they reach the server. Command version 5 introduced both.
 	Mesh         *api.Mesh `json:"mesh,omitempty"`
 	MeshEndpoint string    `json:"mesh_endpoint,omitempty"`
+	// MeshPort is the cluster.mesh_port that the administrator has chosen for the server; 0 if none. It needs FeatureTokenPort.
+	MeshPort uint16 `json:"mesh_port,omitempty"`
 	// ClaimedBy is the fingerprint of the server that has claimed the token, until ClaimUntil. ClaimUntil is zero
 	// while that server has a joining row: the claim then lasts as long as the join. An ended token keeps ClaimedBy,
 	// so that this server can be told why it ended.
@@ -169,6 +171,8 @@ type TokenIssue struct {
 	Token Token `json:"token"`
 }
 
+func (b *TokenIssue) requires() Feature { return requiredIf(b.Token.MeshPort != 0, FeatureTokenPort) }
+
 func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 	if !clusterOf(tx.Txn).Enabled {
 		return nil, refuse(api.NotClustered)
@@ -200,7 +204,7 @@ func applyTokenIssue(tx *transaction, b *TokenIssue) (any, error) {
 		Hash: b.Token.Hash, Secret: b.Token.Secret, Name: b.Token.Name, Operation: b.Token.Operation, Issuer: b.Token.Issuer,
 		Fingerprint: b.Token.Fingerprint, Addresses: b.Token.Addresses, CreatedAt: b.Token.CreatedAt, ExpiresAt: b.Token.ExpiresAt,
 		Replaces: b.Token.Replaces, Returns: b.Token.Returns, Witness: b.Token.Witness,
-		Mesh: tx.view().MeshOf(&b.Token), MeshEndpoint: b.Token.MeshEndpoint,
+		Mesh: tx.view().MeshOf(&b.Token), MeshEndpoint: b.Token.MeshEndpoint, MeshPort: b.Token.MeshPort,
 	}
 	return tx.putToken(t)
 }

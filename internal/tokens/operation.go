@@ -65,6 +65,9 @@ func Operation(t *state.Token, location string, withSecret bool) api.Operation {
 	if t.MeshEndpoint != "" {
 		op.Metadata["meshEndpoint"] = t.MeshEndpoint
 	}
+	if t.MeshPort != 0 {
+		op.Metadata["meshPort"] = t.MeshPort
+	}
 	if t.Client != nil {
 		op.Resources, op.Metadata = map[string][]string{}, invitationMetadata(t)
 	}

@@ -28,13 +28,15 @@ type Service struct {
 	env controller.Env
 	// hashing limits the hashes of passwords that are computed at the same time to one.
 	hashing *allowance.Limiter
-	// endpoint is the argument of ForEndpoint.
+	// endpoint and port are the arguments of ForMesh.
 	endpoint string
+	port     uint16
 }
 
-// ForEndpoint returns a service whose join tokens make the members of the mesh connect to an endpoint, unless that is empty.
-func (s *Service) ForEndpoint(endpoint string) *Service {
-	return &Service{env: s.env, hashing: s.hashing, endpoint: endpoint}
+// ForMesh returns a service whose join tokens make the members of the mesh connect to an endpoint, and the new server listen on a
+// UDP port. Either may be the zero value, which selects the default.
+func (s *Service) ForMesh(endpoint string, port uint16) *Service {
+	return &Service{env: s.env, hashing: s.hashing, endpoint: endpoint, port: port}
 }
 
 // New returns the service for the tokens in env.Store.
@@ -159,6 +161,11 @@ func (s *Service) draft(view *raftstore.View, name string, at place) (*state.Tok
 	if err := view.CheckTokenNameCase(token, token.CreatedAt); err != nil {
 		return nil, err
 	}
+	if s.port != 0 && !view.HasMesh() {
+		return nil, api.Errorf(api.BadRequest, "The cluster has no mesh, so a new server needs no UDP port").
+			WithHint("omit the port, or enable the mesh first: incus config set cluster.mesh=true")
+	}
+	token.MeshPort = s.port
 	token.Mesh = view.MeshOf(token)
 	if token.MeshEndpoint, err = s.meshEndpoint(view, token); err != nil {
 		return nil, err

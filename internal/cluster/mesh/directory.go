@@ -49,7 +49,7 @@ func directoryOf(view *state.View, id string, now time.Time) Directory {
 func invitedBy(view *state.View, t *state.Token) api.MeshPeer {
 	invited := state.InvitedIdentity(view.MeshPrefix(), t.Secret)
 	p := api.MeshPeer{Name: t.Name, Endpoint: t.MeshEndpoint, Port: t.Mesh.Port, Key: invited.PublicKey, Invited: invited.Address.String()}
-	if replaced, ok := view.Member(t.Replaces); ok && replaced.MeshPeer().Endpoint == p.Endpoint {
+	if replaced, ok := view.Member(t.Replaces); ok && t.MeshPort == 0 && replaced.MeshPeer().Endpoint == p.Endpoint {
 		p.Port = replaced.MeshPeer().UDPPort()
 	}
 	return p

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"math"
 	"net/netip"
 	"slices"
@@ -66,7 +67,7 @@ func (s *Service) connect(ctx context.Context, secret string, mesh *api.Mesh, ad
 			"and set its key cluster.mesh_endpoint", peers[0].UDPPort(), self.UDPPort(), reissueHint)
 }
 
-const reissueHint = "issue a new token with --address PUBLIC-ADDRESS[:PORT]"
+const reissueHint = "issue a new token with --address PUBLIC-ADDRESS[:PORT], and with --mesh-port PORT if this server must listen on another port"
 
 // invite brings the interface up, and returns the peers. There are none if this server has joined with that token already.
 func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, self api.MeshPeer, stay time.Duration) ([]api.MeshPeer, error) {
@@ -102,6 +103,9 @@ func (s *Service) invite(ctx context.Context, secret string, mesh *api.Mesh, sel
 	s.record.Invitation = next
 	if err := s.reconcile(ctx); err != nil {
 		s.expireInvitation(ctx)
+		if errors.Is(err, api.AddressInUse) { // this server has no member's keys yet
+			return nil, api.AsError(err).WithHint("free it, or choose another one with a new token: incus cluster add NAME --mesh-port PORT")
+		}
 		return nil, err
 	}
 	s.wake.Notify()

@@ -85,6 +85,9 @@ func enable(ctx context.Context, a *cli.App, c *client.Client, name, etag string
 
 // Join asks the daemon to join the cluster in p. A retry resumes an interrupted attempt.
 func Join(ctx context.Context, a *cli.App, c *client.Client, p *Preseed) error {
+	if err := p.checkMemberMeshKeys(); err != nil {
+		return err
+	}
 	isMember, err := appearsJoined(ctx, c, p.Token)
 	if err != nil {
 		return err

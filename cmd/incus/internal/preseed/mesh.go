@@ -22,6 +22,18 @@ const (
 // joinsMesh reports whether the join token is that of a cluster with a mesh.
 func (p *Preseed) joinsMesh() bool { return p.Token != nil && p.Token.Mesh != nil }
 
+// checkMemberMeshKeys refuses the mesh's keys of a member in the preseed of a join. Only the token can tell both sides of them.
+func (p *Preseed) checkMemberMeshKeys() error {
+	for _, option := range [][2]string{{"cluster.mesh_port", "--mesh-port"}, {"cluster.mesh_endpoint", "--address"}} {
+		key, flag := option[0], option[1]
+		if value := p.Config[key]; value != "" {
+			return api.Errorf(api.ConfigInvalid, "A preseed cannot set %s; nothing was changed", key).
+				WithHint("remove the key, and join with a token from: incus cluster add NAME %s %s", flag, value)
+		}
+	}
+	return nil
+}
+
 // FindMember locates a member of the cluster in the token, for the joining server c. A member behind NAT answers only in the
 // mesh, which c enters if none answers at the token's addresses.
 func (p *Preseed) FindMember(ctx context.Context, a *cli.App, c *client.Client) (string, *x509.Certificate, error) {

@@ -99,3 +99,13 @@ func TestPreseedEnablesTheMeshAfterTheBootstrap(t *testing.T) {
 		t.Errorf("the writes are %q, want %q", writes, want)
 	}
 }
+
+func TestJoinRefusesAMeshPortInThePreseed(t *testing.T) {
+	c := newFakeMesh(t)
+	s := c.joiner(t)
+	preseed := "{config: {cluster.mesh_port: 51820}, cluster: {enabled: true, server_address: 192.0.2.7, cluster_token: " + c.token.String() + "}}"
+	s.Run(preseed, "admin", "init", "--preseed")
+	if s.ExitCode != 1 || !strings.Contains(s.Stderr.String(), "incus cluster add NAME --mesh-port 51820") || slices.Contains(s.Lines(), "PUT /1.0/cluster") {
+		t.Errorf("requests %q, stderr %s", s.Lines(), &s.Stderr)
+	}
+}

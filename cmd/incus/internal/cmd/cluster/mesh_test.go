@@ -86,3 +86,19 @@ func TestTokenWithAnAddressNeedsAServerThatKnowsIt(t *testing.T) {
 		}
 	}
 }
+
+func TestTokenWithAPortNeedsAServerThatKnowsIt(t *testing.T) {
+	for _, command := range []string{"add", "replace"} {
+		s, args := clitest.Clustered(t), []string{"cluster", command, "goldA", "--mesh-port", "51820"}
+		op := clitest.LoadJSON[map[string][]api.Operation](t, "query-operations.out")["cancelled"][0]
+		s.ReplyAsync("POST /1.0/cluster/members", op)
+		s.MustFail(t, "Error: The server does not support a mesh port in a join token\nHint: omit that option\n", "", args...)
+
+		op.Metadata["meshPort"] = 51820
+		s.ReplyAsync("POST /1.0/cluster/members", op)
+		s.MustRun(t, "", args...)
+		if got := s.Body(t, "POST /1.0/cluster/members"); !strings.Contains(got, `"mesh_port":51820`) {
+			t.Errorf("%s sent %s", command, got)
+		}
+	}
+}

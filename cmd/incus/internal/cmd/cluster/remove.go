@@ -151,7 +151,7 @@ func emptyMember(ctx context.Context, a *cli.App, c *client.Client, name string)
 }
 
 func replaceCommand(a *cli.App) *cobra.Command {
-	var address string
+	var mesh meshFlags
 	cmd := &cobra.Command{
 		Use:   "replace [<remote>:]<member>",
 		Short: "Issue a join token that replaces a member, or lets it return",
@@ -164,7 +164,7 @@ func replaceCommand(a *cli.App) *cobra.Command {
 		Args:              cli.ArgsRange(1, 1),
 		ValidArgsFunction: a.CompleteMembers(0),
 		RunE: clusterops.OnMember(a, func(ctx context.Context, c *client.Client, name string, _ []string) error {
-			token, err := c.CreateMemberToken(ctx, api.ClusterMembersPost{ServerName: name, Replace: true, MeshEndpoint: address})
+			token, err := c.CreateMemberToken(ctx, mesh.addTo(api.ClusterMembersPost{ServerName: name, Replace: true}))
 			if err != nil {
 				return err
 			}
@@ -173,6 +173,6 @@ func replaceCommand(a *cli.App) *cobra.Command {
 			return nil
 		}),
 	}
-	registerAddress(cmd, &address)
+	mesh.register(cmd)
 	return cmd
 }

@@ -18,7 +18,8 @@ import (
 const maxDiagnosedAddresses = 5
 
 func addCommand(a *cli.App) *cobra.Command {
-	var name, address string
+	var name string
+	var mesh meshFlags
 	var witness bool
 	cmd := &cobra.Command{
 		Use:   "add [<remote>:]<name>",
@@ -29,8 +30,9 @@ func addCommand(a *cli.App) *cobra.Command {
 			"A witness votes, but has no instances, storage pools, networks or images, and needs no LXC. With one, a\n" +
 			"cluster of two servers survives the loss of either. It stores the whole cluster state and the cluster's key.\n\n" +
 			addressHelp,
-		Example: "  incus cluster add node2\n  incus cluster add tiebreaker --witness\n  incus cluster add tiebreaker --witness --address 203.0.113.7",
-		Args:    cli.ArgsRange(0, 1),
+		Example: "  incus cluster add node2\n  incus cluster add tiebreaker --witness\n  incus cluster add tiebreaker --witness --address 203.0.113.7\n" +
+			"  incus cluster add tiebreaker --witness --address 203.0.113.7 --mesh-port 51820",
+		Args: cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			arg := name
 			if len(args) > 0 {
@@ -48,7 +50,7 @@ func addCommand(a *cli.App) *cobra.Command {
 			case member == "":
 				return api.Errorf(api.NameInvalid, "No name for the new member").WithHint("usage: %s", cmd.UseLine())
 			}
-			token, err := c.CreateMemberToken(cmd.Context(), api.ClusterMembersPost{ServerName: member, Witness: witness, MeshEndpoint: address})
+			token, err := c.CreateMemberToken(cmd.Context(), mesh.addTo(api.ClusterMembersPost{ServerName: member, Witness: witness}))
 			if err != nil {
 				return err
 			}
@@ -62,18 +64,31 @@ func addCommand(a *cli.App) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "name", "", "`NAME` of the new member, as an alternative to the argument")
 	cmd.Flags().BoolVar(&witness, "witness", false, "Admit a witness, which only votes")
-	registerAddress(cmd, &address)
+	mesh.register(cmd)
 	return cmd
 }
 
 const addressHelp = "In a cluster with a mesh, the joining server connects to the members' UDP ports. If it cannot reach\n" +
 	"them, as behind NAT, give --address: the members then connect to the server. The address becomes its\n" +
-	"cluster.mesh_endpoint."
+	"cluster.mesh_endpoint. A port in it is one that a router forwards. The server itself listens on the UDP\n" +
+	"port with the number of its cluster port, or on --mesh-port, which becomes its cluster.mesh_port."
 
-// registerAddress adds --address to a command that issues a join token.
-func registerAddress(cmd *cobra.Command, address *string) {
-	cmd.Flags().StringVar(address, "address", "", "`HOST[:PORT]` at which the members of a mesh reach the joining server by UDP")
+// meshFlags are the flags of a command that issues a join token, for the server's place in a mesh.
+type meshFlags struct {
+	address string
+	port    uint16
+}
+
+func (f *meshFlags) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.address, "address", "", "`HOST[:PORT]` at which the members of a mesh reach the joining server by UDP")
+	cmd.Flags().Uint16Var(&f.port, "mesh-port", 0, "UDP `PORT` on which the joining server listens in a mesh")
 	cli.MustCompleteFlag(cmd, "address", cobra.NoFileCompletions)
+	cli.MustCompleteFlag(cmd, "mesh-port", cobra.NoFileCompletions)
+}
+
+func (f *meshFlags) addTo(post api.ClusterMembersPost) api.ClusterMembersPost {
+	post.MeshEndpoint, post.MeshPort = f.address, f.port
+	return post
 }
 
 func tokenColumns(a *cli.App) []listing.Column[client.JoinToken] {
