@@ -140,7 +140,7 @@ var reasons = map[Reason]reasonInfo{
 	TokenWrongName:    {http.StatusForbidden, "Join token is for another member name", "join under the name that the token was issued for"},
 	TokenNotClaimed:   {http.StatusForbidden, "No join token has been redeemed for this server's certificate", "restart the join with a token: incus cluster add NAME"},
 	FingerprintMatch:  {http.StatusForbidden, "Certificate fingerprint mismatch between join token and cluster member", "if the cluster key was rotated, get the updated token from incus cluster list-tokens on a member; otherwise the connection may be intercepted"},
-	NoMemberReachable: {http.StatusServiceUnavailable, "Unable to connect to any of the cluster members specified in join token", "check that this server can reach the addresses named in the message"},
+	NoMemberReachable: {http.StatusServiceUnavailable, "Unable to connect to any of the cluster members specified in join token", "check that this server can reach the addresses named in the message; if the members are behind NAT, set cluster.mesh=true there, and issue a token with --address"},
 	CertInvalid:       {http.StatusBadRequest, "Invalid certificate", "send a currently valid certificate as PEM or base64 DER"},
 	CertTaken:         {http.StatusConflict, "Certificate already in trust store", "nothing to do, or remove the certificate first"},
 	ClockSkew:         {http.StatusBadRequest, "The clocks of the two servers differ too much", "synchronize the clocks, for example with NTP"},

@@ -79,8 +79,9 @@ func (d *Daemon) listenerProblems() []api.HostProblem {
 	}
 	return []api.HostProblem{{
 		Severity: api.SeverityWarning, Code: string(findings.NotListening),
-		Cause:  "a configured address is unavailable: " + strings.Join(causes, "; "),
-		Remedy: "add the address to the host or free its port, and the daemon binds it within a second; or configure another address",
+		Cause: "a configured address is unavailable: " + strings.Join(causes, "; "),
+		Remedy: "add the address to the host or free its port, and the daemon binds it within a second; or configure another address, " +
+			"the cluster's with incus admin cluster set-address ADDRESS",
 	}}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"incusd/internal/base/wait"
 	"incusd/internal/peer"
+	"incusd/internal/resolve"
 )
 
 func TestPreflightWaitsForABusyServer(t *testing.T) {
@@ -60,5 +61,26 @@ func TestPreflightWaitsForABusyServer(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestPreflightNamesNATIfTheRequestComesFromAnotherAddress(t *testing.T) {
+	for _, answers := range []string{"", "another"} {
+		for source, isTranslated := range map[string]bool{"192.0.2.1": true, "10.1.0.9": false, "127.0.0.1": false} {
+			a := newApplicant(t)
+			a.admissions.set.Lookup = resolve.System // IP addresses need no resolver
+			req := a.request()
+			req.Address = "10.1.0.9:8443"
+			if answers != "" {
+				a.network[req.Address] = answers
+			}
+			report, err := a.admissions.Preflight(t.Context(), "", source, req)
+			if err != nil || len(report.Problems) != 1 {
+				t.Fatalf("from %s: %+v, %v", source, report, err)
+			}
+			if hint := report.Problems[0].Hint; (strings.Contains(hint, source) && strings.Contains(hint, "cluster.mesh=true")) != isTranslated {
+				t.Errorf("from %s, the hint is %q", source, hint)
+			}
+		}
 	}
 }

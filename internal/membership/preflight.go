@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -299,6 +300,9 @@ func (a *applicant) checkVersion(view *raftstore.View) {
 // server accepts a connection long before its daemon answers. The joining server waits 8 s for the whole preflight.
 const dialBackTimeout = 5 * time.Second
 
+// sourceLookupTimeout limits the lookup for the hint after a failed dial-back, whose result the resolver has just had.
+const sourceLookupTimeout = 500 * time.Millisecond
+
 // dialBack checks that this member reaches the joining server at the address that the server gave. source is the
 // host from which the server calls.
 func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *applicant, source string) {
@@ -333,14 +337,37 @@ func (s *Admissions) dialBack(ctx context.Context, view *raftstore.View, a *appl
 		a.add(api.Errorf(api.AddressUnreach, "The joining server's address in the mesh, %s, did not answer within %s", a.address, s.set.ProbeTimeout).
 			WithHint("let its firewall accept the traffic on the interfaces iwg*; see docs/how-to/firewall.md"))
 	case timedOut:
-		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout))
+		a.add(api.Errorf(api.AddressUnreach, "Address %s did not answer within %s", a.address, s.set.ProbeTimeout).
+			WithHint("%s", s.translationHint(ctx, view, a, source)))
 	case err != nil:
 		s.env.Log.Debug("A joining server is unreachable", "address", a.address, "err", err)
-		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: %s", a.address, probeFailure(err)))
+		a.add(api.Errorf(api.AddressUnreach, "Address %s cannot be reached from the cluster: %s", a.address, probeFailure(err)).
+			WithHint("%s", s.translationHint(ctx, view, a, source)))
 	default:
 		a.add(api.Errorf(api.AddressUnreach, "Another server answers at %s: its certificate has the fingerprint %.12s, expected %.12s", a.address, got, a.fingerprint).
-			WithHint("specify the joining server's own address"))
+			WithHint("%s", cmp.Or(s.translationHint(ctx, view, a, source), "specify the joining server's own address")))
 	}
+}
+
+// translationHint returns the next step for an unreachable server whose request has come from another address than the one that it
+// gave; otherwise "".
+func (s *Admissions) translationHint(ctx context.Context, view *raftstore.View, a *applicant, source string) string {
+	host, _, _ := net.SplitHostPort(a.address) // MemberAddress has accepted it
+	from, err := netip.ParseAddr(source)
+	if err != nil || from.IsLoopback() || a.req.OnMesh || s.set.Lookup == nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, sourceLookupTimeout)
+	defer cancel()
+	if given, err := s.set.Lookup.Addresses(ctx, host); err != nil || slices.Contains(given, from.Unmap()) {
+		return ""
+	}
+	overMesh := "run incus config set cluster.mesh=true on a member, and join with a new token"
+	if view.HasMesh() {
+		overMesh = "give it WireGuard, and join with a token from incus cluster add"
+	}
+	return fmt.Sprintf("the server's request came from %s. If it is behind NAT, only the mesh can reach it: %s. "+
+		"Otherwise specify the joining server's own address, and check the port and the firewalls", from, overMesh)
 }
 
 func isLoopback(host string) bool { return resolve.IsLocalhost(host) || net.ParseIP(host).IsLoopback() }

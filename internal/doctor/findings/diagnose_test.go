@@ -763,6 +763,27 @@ var cases = []struct {
 		nil, nil,
 	},
 	{
+		"a new router, behind which only the mesh to a third site works", 3,
+		func(e *Evidence) {
+			e.withMesh().meshDown("m1", "m2")
+			e.broken("m1", "m2", api.ReachTimeout)
+			report := e.member("m1").Report
+			report.AddressProblem, report.ListensOnAll = "this host does not have the address", true
+			e.member("m3").Report.Mesh.Links[0].Endpoint = "203.0.113.2:8443"
+		},
+		[]string{"error address_wrong m1", "error one_way m2 m1"},
+		[]string{"down too: m1 no longer has its address, so first run there: `incus admin cluster set-address"},
+	},
+	{
+		"a translated address at which the mesh reaches a member, except from one other", 3,
+		func(e *Evidence) {
+			e.withMesh().broken("m2", "m3", api.ReachTimeout)
+			e.member("m3").Report.AddressProblem = "this host does not have the address"
+			e.member("m1").Report.Mesh.Links[1].Endpoint = "10.0.0.3:8443"
+		},
+		[]string{"error one_way m3 m2"}, nil,
+	},
+	{
 		"an address that may be translated, without another member to try it", 1,
 		func(e *Evidence) {
 			report := e.member("m1").Report

@@ -82,7 +82,7 @@ func (d *diagnosis) linkFinding(g linkGroup) {
 	probe := d.probes[link{g.from[0], g.to}]
 	host, port := splitAddress(to.Address)
 	from, _ := d.member(g.from[0])
-	meshStep := meshConnectStep(from, to)
+	meshStep := d.meshConnectStep(from, to)
 	switch {
 	case g.problem == api.ReachWrongServer:
 		d.wrongServer(to, probe.Detail)

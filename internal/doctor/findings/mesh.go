@@ -81,7 +81,7 @@ func (d *diagnosis) meshLinks() {
 		if peers := collect.Filter(down[m.Name], func(other Member) bool { return !done[other.Name] }); len(peers) > 0 {
 			d.add(api.SeverityError, MeshLinkDown, append([]string{m.Name}, names(peers)...),
 				fmt.Sprintf("The mesh is down between %s and %s, although they are running", m.Name, list(names(peers))),
-				meshPathStep(m, peers)+". The hosts must also accept ping on the interfaces iwg*")
+				d.meshPathStep(m, peers)+". The hosts must also accept ping on the interfaces iwg*")
 		}
 		// A probe needs both directions, so the path works if m's own probes are answered.
 		unanswered := names(collect.Filter(members, func(other Member) bool {
@@ -98,7 +98,10 @@ func (d *diagnosis) meshLinks() {
 }
 
 // meshPathStep returns the next step if the mesh has no path between m and peers. One reachable end of each link is enough.
-func meshPathStep(m Member, peers []Member) string {
+func (d *diagnosis) meshPathStep(m Member, peers []Member) string {
+	if moved, ok := collect.Find(append([]Member{m}, peers...), d.addressWrong); ok {
+		return fmt.Sprintf("%s no longer has its address, so first run there: `incus admin cluster set-address ADDRESS`", moved.Name)
+	}
 	behindNAT := fmt.Sprintf("forward the port to it, and run `incus cluster set %s cluster.mesh_endpoint=HOST[:PORT]`", m.Name)
 	if m.MeshEndpoint != "" {
 		behindNAT = fmt.Sprintf("check that its cluster.mesh_endpoint, %s, is forwarded to that port", m.MeshEndpoint)
@@ -110,7 +113,7 @@ func meshPathStep(m Member, peers []Member) string {
 
 // meshConnectStep returns the next step if a member cannot connect to another one that runs; "" without a mesh. The cluster address
 // of a member at another site is unreachable by design, so the step concerns the mesh.
-func meshConnectStep(from, to Member) string {
+func (d *diagnosis) meshConnectStep(from, to Member) string {
 	l, probed := from.meshLink(to)
 	_, port := splitAddress(to.Address)
 	switch {
@@ -125,7 +128,7 @@ func meshConnectStep(from, to Member) string {
 		return fmt.Sprintf("their link in the mesh is up, so let the firewalls of %s and %s accept TCP port %s on the interfaces iwg*",
 			from.Name, to.Name, port)
 	}
-	return "their link in the mesh is down too: " + meshPathStep(to, []Member{from})
+	return "their link in the mesh is down too: " + d.meshPathStep(to, []Member{from})
 }
 
 // meshCaveat returns an addition to the next step for a member that nobody reaches; "" unless its link in the mesh is down.
@@ -135,7 +138,7 @@ func (d *diagnosis) meshCaveat(m Member) string {
 		return ""
 	}
 	return fmt.Sprintf(". If %s runs at another site, only the mesh may reach it, and that link is down: %s",
-		m.Name, meshPathStep(m, []Member{by}))
+		m.Name, d.meshPathStep(m, []Member{by}))
 }
 
 // unencrypted reports the overlays that send clear text although nobody has asked for that, or between public addresses.

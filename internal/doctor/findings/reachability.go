@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"incusd/api"
@@ -62,11 +63,32 @@ func (d *diagnosis) addresses() {
 
 // addressWrong reports whether the evidence rules out that m is reachable at its address.
 func (d *diagnosis) addressWrong(m Member) bool {
-	if m.Report == nil || m.Report.AddressProblem == "" || len(d.reachedBy(m)) > 0 {
+	if m.Report == nil || m.Report.AddressProblem == "" {
+		return false
+	}
+	reached := d.reachedBy(m)
+	if slices.ContainsFunc(reached, func(from string) bool { return !d.mayUseDetour(from, m) }) {
 		return false
 	}
 	failed := d.from(m, func(p api.PeerReach) bool { return !p.Reached })
-	return len(failed) > 0 || !m.Report.ListensOnAll
+	if len(reached) == 0 {
+		return len(failed) > 0 || !m.Report.ListensOnAll
+	}
+	// Only the mesh reaches m, which is normal behind NAT. A member that m cannot reach may have been unable to report its own failure.
+	return len(failed) > 0 || slices.ContainsFunc(d.Members, func(other Member) bool { return d.alive(other) && m.missesInMesh(other) })
+}
+
+// mayUseDetour reports whether a member's connections to m may run over the mesh to another IP address than m's cluster address.
+// They then do not prove that address.
+func (d *diagnosis) mayUseDetour(from string, m Member) bool {
+	source, _ := d.member(from)
+	l, _ := source.meshLink(m)
+	endpoint, _ := splitAddress(l.Endpoint)
+	host, _ := splitAddress(m.Address)
+	if _, err := netip.ParseAddr(host); err != nil && m.Report.ListensOnAll {
+		return false // the name may stand for that endpoint, as behind one-to-one NAT
+	}
+	return l.Up && endpoint != host
 }
 
 // unresponsive reports the members that did not answer. Some are reached by no other member; others accept connections, but
