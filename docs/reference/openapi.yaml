@@ -8338,6 +8338,35 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/webhooks/{name}/test:
+    post:
+      operationId: webhooks_name_test_post
+      tags: [webhooks]
+      summary: Send a test message to a logging target
+      description: 'Access: unrestricted clients.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                allOf:
+                  - $ref: '#/components/schemas/SyncResponse'
+                  - type: object
+                    properties:
+                      metadata:
+                        $ref: '#/components/schemas/WebhookTest'
+        default:
+          $ref: '#/components/responses/Error'
   /healthz:
     get:
       operationId: healthz_get
@@ -9840,6 +9869,10 @@ components:
         mesh_endpoint:
           description: '`mesh_endpoint` is where the members of a mesh reach the new server; see SplitMeshEndpoint. Without it, the server must reach them. Incus does not have this field.'
           type: string
+        mesh_port:
+          description: '`mesh_port` is the UDP port on which the new server listens in a mesh, and becomes its cluster.mesh_port. Incus does not have this field.'
+          type: integer
+          format: int64
         replace:
           description: '`replace` asks for a token that admits a server in place of the offline or former member of that name. Incus does not have this field.'
           type: boolean
@@ -14340,6 +14373,23 @@ components:
       properties:
         status:
           type: string
+    WebhookTest:
+      description: WebhookTest is the result of POST /1.0/webhooks/NAME/test. Incus does not have this call.
+      type: object
+      required: [delivered]
+      properties:
+        answer:
+          type: string
+        delivered:
+          description: '`delivered` is true if the receiver has accepted the test message.'
+          type: boolean
+        error:
+          description: '`error` says why there is no status.'
+          type: string
+        status:
+          description: '`status` is the receiver''s HTTP status. `answer` is the beginning of its body, in one line and without the webhook''s secrets.'
+          type: integer
+          format: int64
     WriteCheck:
       description: A WriteCheck is the outcome of a change without effect that a member has proposed.
       type: object
