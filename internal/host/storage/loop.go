@@ -10,6 +10,8 @@ import (
 	"sync"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"incusd/api"
 	"incusd/internal/base/durable"
 	"incusd/internal/shared/textfmt"
@@ -198,11 +200,23 @@ func loopDevice(file string) (string, error) {
 		case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENODEV): // not an attached loop device, or no longer
 		case err != nil:
 			return "", err
-		case string(has) == resolved+"\n":
+		case string(has) == resolved+"\n" && !hasOtherFile("/dev/"+device.Name(), file):
 			return "/dev/" + device.Name(), nil
 		}
 	}
 	return "", nil
+}
+
+// hasOtherFile reports whether a loop device certainly belongs to another file. One in another mount namespace can have the same path.
+func hasOtherFile(device, file string) bool {
+	loop, err := os.Open(device)
+	if err != nil {
+		return false
+	}
+	defer loop.Close()
+	var stat unix.Stat_t
+	status, err := unix.IoctlLoopGetStatus64(int(loop.Fd()))
+	return err == nil && unix.Stat(file, &stat) == nil && (status.Inode != stat.Ino || status.Device != stat.Dev)
 }
 
 // serializeLosetup runs one losetup at a time, because two could pick the same free device.
