@@ -429,7 +429,7 @@ func TestConformanceFullPoolRefusesWrites(t *testing.T) {
 		size := int64(free-20*mebibyte) &^ (4*mebibyte - 1)
 		must(b.T, b.m.CreateBlockVolume(b.Context(), b.pool, ballast, size, noise()))
 
-		b.requireRefusals("do not fit", "No space left", "has failed")
+		b.requireRefusals("must stay free for its containers", "do not fit", "No space left", "has failed")
 		must(b.T, b.m.ReadVolume(b.Context(), b.pool, ballast, nil, func(path string) error {
 			got, err := os.ReadFile(path)
 			want := make([]byte, size)

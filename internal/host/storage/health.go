@@ -80,6 +80,7 @@ type prober struct {
 	target probeTarget
 	// released is true from ReleasePool until MountPool. A probe would use the pool again.
 	released atomic.Bool
+	space    spaceCache
 
 	mu sync.Mutex
 	// write is in progress, or has a result that nobody has received. It is nil otherwise.

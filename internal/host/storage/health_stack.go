@@ -193,6 +193,8 @@ type btrfsDevices struct {
 	errors uint64
 	// allocated is true if a device has no room for another chunk.
 	allocated bool
+	// unallocated has the bytes that can still become chunks.
+	unallocated uint64
 }
 
 // isExhausted reports whether a read-only btrfs has aborted for lack of space, given the errors that it had while it worked.
@@ -236,7 +238,11 @@ func readBtrfsDevices(path string) (b btrfsDevices) {
 		if ioctl(dir, devInfo, unsafe.Pointer(&device)) != nil {
 			continue // it has been removed
 		}
-		b.allocated = b.allocated || device.total < device.used+btrfsShortage
+		if device.total < device.used+btrfsShortage {
+			b.allocated = true
+		} else {
+			b.unallocated += device.total - device.used
+		}
 		if ioctl(dir, devStats, unsafe.Pointer(&stats)) == nil {
 			for _, n := range stats.values {
 				b.errors += n

@@ -15,16 +15,28 @@ type thinPool struct {
 	// damaged is true if the pool has turned read-only after a failed metadata operation. It then still accepts writes to
 	// allocated blocks, such as the probe's.
 	damaged bool
+	// data and metadata are the used parts, from 0 to 1.
+	data, metadata float64
+}
+
+// thinPools returns the thin pools of the stack.
+func (s diskStack) thinPools(ctx context.Context, run runner) (pools []thinPool) {
+	if len(s.mapped) == 0 {
+		return nil
+	}
+	out, _ := run(ctx, "dmsetup", "status", "--noflush", "--target", "thin-pool")
+	for line := range strings.Lines(out) {
+		if pool := parseThinPool(line); slices.Contains(s.mapped, pool.name) {
+			pools = append(pools, pool)
+		}
+	}
+	return pools
 }
 
 // findThinPool describes the first thin pool of the stack for which matches is true, or returns "".
 func (s diskStack) findThinPool(ctx context.Context, run runner, matches func(thinPool) bool) string {
-	if len(s.mapped) == 0 {
-		return ""
-	}
-	out, _ := run(ctx, "dmsetup", "status", "--noflush", "--target", "thin-pool")
-	for line := range strings.Lines(out) {
-		if pool := parseThinPool(line); slices.Contains(s.mapped, pool.name) && matches(pool) {
+	for _, pool := range s.thinPools(ctx, run) {
+		if matches(pool) {
 			return fmt.Sprintf("the thin pool '%s'", pool.name)
 		}
 	}
@@ -53,7 +65,14 @@ func parseThinPool(line string) thinPool {
 		// A metadata transaction that fails for lack of space returns the blocks that it had taken.
 		full:    isUsedUp(metadata, 1) || isUsedUp(data, 0) || mode == "out_of_data_space",
 		damaged: mode == "ro" && slices.Contains(flags, "needs_check"),
+		data:    usedRatio(data), metadata: usedRatio(metadata),
 	}
+}
+
+// usedRatio returns the value of USED/TOTAL, or 0 if that is malformed.
+func usedRatio(fraction string) float64 {
+	used, total, _ := parseTwoNumbers(strings.Replace(fraction, "/", " ", 1), nil)
+	return ratio(used, total)
 }
 
 // isUsedUp reports whether USED/TOTAL leaves at most that percentage free.

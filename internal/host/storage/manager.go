@@ -58,6 +58,7 @@ type Manager struct {
 
 	imageDigests imageDigests
 	upkeep       upkeep
+	estimates    estimates
 	rounds       backgroundReads // the sources of the preemptible rounds
 
 	probing    sync.Mutex // guards the fields below
@@ -78,6 +79,7 @@ func newManager(cfg Config, run runner) *Manager {
 	return &Manager{
 		cfg: cfg, host: h, kernel: "/", reserve: keeper, drivers: newDrivers(h),
 		faultMargin: defaultFaultMargin, writebackMargin: defaultWritebackMargin,
+		estimates: estimates{queue: make(chan *estimate, maxQueuedEstimates)},
 	}
 }
 

@@ -37,7 +37,7 @@ func (m *Manager) CheckSpace(ctx context.Context, p Pool) error {
 		case inodes.Total > 0 && inodes.Used >= inodes.Total:
 			return api.Errorf(api.DiskFull, "storage pool %q has no free inodes", p.Name)
 		}
-		guard := m.Guard(ctx, p)
+		guard := m.guardDisks(ctx, p, nil) // the pool's reserve is meant for containers
 		defer guard.Close()
 		return guard.Check(int64(needed))
 	})

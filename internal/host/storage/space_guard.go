@@ -10,10 +10,18 @@ import (
 
 // Guard returns the guard for writing bulk data to a pool, which the caller must close. ctx must last as long as the guard.
 func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
+	if m.features(p).Preallocates { // its containers own their space already
+		return m.guardDisks(ctx, p, nil)
+	}
+	return m.guardDisks(ctx, p, &reserve.Pool{Name: p.Name, Measure: func() (reserve.PoolSpace, error) { return m.spaceForGuard(ctx, p) }})
+}
+
+// guardDisks returns a guard for the disks below a pool and, unless inside is nil, for the pool's own space.
+func (m *Manager) guardDisks(ctx context.Context, p Pool, inside *reserve.Pool) *reserve.Guard {
 	if m.reserve == nil {
 		return nil
 	}
-	var to reserve.Destination
+	to := reserve.Destination{Pool: inside}
 	features := m.features(p)
 	if features.SharesFilesystem {
 		to.Dir = features.Root
@@ -21,6 +29,7 @@ func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
 		to.LoopFile = m.host.loopFile(p)
 	}
 	to.Flush = func(target string) error {
+		defer m.proberOf(p).space.invalidate()
 		if d, ok := m.drivers[p.Driver].(flusher); ok {
 			return d.Flush(ctx, p, target)
 		}
@@ -30,6 +39,26 @@ func (m *Manager) Guard(ctx context.Context, p Pool) *reserve.Guard {
 		return flushVolume(target)
 	}
 	return m.reserve.Guard(to)
+}
+
+// exhaustedRatio is the used part of a Resource at which a guard refuses all data.
+const exhaustedRatio = 0.98
+
+// spaceForGuard is called several times for each megabyte, so only the free space of a file system is measured every time.
+func (m *Manager) spaceForGuard(ctx context.Context, p Pool) (reserve.PoolSpace, error) {
+	space, err := m.recentSpace(ctx, p)
+	result := reserve.PoolSpace{Size: space.Size(), Free: space.Free}
+	if root := m.features(p).Root; root != "" && err == nil {
+		var free uint64
+		free, err = freeSpace(root)
+		result.Free = int64(free)
+	}
+	for _, r := range space.Others {
+		if r.Ratio >= exhaustedRatio {
+			result.Exhausted = r.Description
+		}
+	}
+	return result, err
 }
 
 // flushVolume flushes a mounted volume or a block device, unless path is "".

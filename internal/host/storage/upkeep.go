@@ -97,8 +97,12 @@ func (m *Manager) Problems() (all []Problem) {
 }
 
 // Maintain examines the pools that pools returns, until ctx ends. On ZFS it destroys what failed or interrupted deletions and
-// rounds have left. On btrfs it distributes the quotas of volumes over their nested subvolumes.
+// rounds have left. On btrfs it distributes the quotas of volumes over their nested subvolumes. It also computes the results
+// of EstimateUsage.
 func (m *Manager) Maintain(ctx context.Context, pools func() []Pool) {
+	var estimating sync.WaitGroup
+	defer estimating.Wait()
+	estimating.Go(func() { m.runEstimates(ctx) })
 	for wait.Sleep(ctx, upkeepTick) {
 		m.maintainDue(ctx, pools())
 	}

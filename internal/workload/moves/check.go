@@ -11,6 +11,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/storage"
 	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
@@ -142,7 +143,8 @@ func (c *checker) checkPlace(ctx context.Context, m *state.Move, v state.MovedVo
 		return err
 	}
 	if usage := c.resourcesOf(ctx, pool); usage != nil && usage.Space.Total > 0 {
-		free[pool.Name] = int64(usage.Space.Total) - int64(usage.Space.Used)
+		size := int64(usage.Space.Total)
+		free[pool.Name] = reserve.PoolSpace{Size: size, Free: size - int64(usage.Space.Used)}.Room()
 	}
 	if view.HasMoveOn(v.Parent, m.Target) || view.HasReplicaLeftovers(v.Parent, m.Target) { // its leftovers are known, and delay the next move anyway
 		return nil
@@ -220,7 +222,7 @@ func (c *checker) checkSpace(ctx context.Context, m *state.Move, free Capacity) 
 		}
 		needed[v.To.Pool] += size
 		if needed[v.To.Pool] > available {
-			return nil, api.Errorf(api.DiskFull, "%s has %s free, and the move needs at least %s",
+			return nil, api.Errorf(api.DiskFull, "%s has %s free besides its reserve, and the move needs at least %s",
 				describePool(c.view, v.To.Pool, m.Target), textfmt.DecimalSize(available), textfmt.DecimalSize(needed[v.To.Pool])).
 				WithHint("free space there, or choose another member or pool")
 		}

@@ -105,6 +105,24 @@ func (occupiedPool) CheckVolume(_ context.Context, _ storage.Pool, v storage.Vol
 	return nil
 }
 
+// A halfFullPool has 200 of 400 MiB free.
+type halfFullPool struct{ occupiedPool }
+
+func (halfFullPool) PoolResources(context.Context, storage.Pool) (*api.ResourcesStoragePool, error) {
+	return &api.ResourcesStoragePool{Space: api.ResourcesStoragePoolSpace{Total: 400 << 20, Used: 200 << 20}}, nil
+}
+
+func TestTargetDoesNotOfferTheReserveOfItsPool(t *testing.T) {
+	s := &Service{cfg: Config{Storage: halfFullPool{}, Pools: halfFullPool{}}}
+	s.cfg.Pool = func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }
+	rows, _ := controllertest.Cluster()
+	c, free := &checker{Service: s, view: rows.View(t)}, Capacity{}
+	v := state.MovedVolume{Parent: "data", To: state.VolumePlace{Pool: "local", Project: "default", Name: "free"}}
+	if err := c.checkPlace(t.Context(), &state.Move{Source: "id-2", Target: "id-1"}, v, free); err != nil || free["local"] != 180<<20 {
+		t.Errorf("got %v and %v, want 180 MiB", free, err)
+	}
+}
+
 func TestTargetRefusesAMoveWhoseAbortWouldDeleteUnknownData(t *testing.T) {
 	s := &Service{cfg: Config{Storage: occupiedPool{}, Pools: occupiedPool{}}}
 	s.cfg.Pool = func(name string) (storage.Pool, error) { return storage.Pool{Name: name}, nil }

@@ -2,6 +2,7 @@
 //
 // There are two such disks. The disk of the database must leave the database room to grow. The disk of a pool's sparse loop
 // file must accept every write of the pool: btrfs answers a failed one by turning read-only, and ZFS by suspending the pool.
+// The pool itself keeps a reserve too, for the containers that run in it; see [Pool].
 //
 // A disk shows what a pool has been given only after writeback. A [Guard] therefore counts the unflushed bytes, and has them
 // flushed while they certainly fit. It refuses a write only on what it observes after that, so data that a pool compresses,
@@ -37,6 +38,8 @@ type Destination struct {
 	Dir string
 	// LoopFile is the sparse file that contains the pool, if there is one.
 	LoopFile string
+	// Pool is the storage pool that receives the data, or nil if its space needs no protection.
+	Pool *Pool
 	// Flush waits until the data are on the disk. target is that of Guard.SetTarget.
 	Flush func(target string) error
 }
@@ -53,6 +56,7 @@ type Keeper struct {
 type Guard struct {
 	keeper *Keeper
 	disks  []disk
+	pool   poolReserve
 	flush  func(target string) error
 	target string
 	limit  func(n int64) error // nil if there is none
@@ -73,7 +77,7 @@ type disk struct {
 // Guard returns a Guard for writes to a destination. The caller must close it.
 func (k *Keeper) Guard(to Destination) *Guard {
 	k.guards.Add(1)
-	g := &Guard{keeper: k, flush: to.Flush}
+	g := &Guard{keeper: k, pool: poolReserve{Pool: to.Pool}, flush: to.Flush}
 	if to.LoopFile != "" {
 		before, _ := durable.SpaceOf(to.LoopFile) // Spend reports the error
 		g.disks = append(g.disks, disk{path: to.LoopFile, isLoop: true, receives: true, before: before})
@@ -113,7 +117,9 @@ func (g *Guard) Spend(n int64) error {
 	if g == nil {
 		return nil
 	}
-	if n >= checkInterval-g.unchecked {
+	// Writes below checkInterval, such as those of frequent rounds, could otherwise use up a pool together.
+	isFirst := n > 0 && g.pool.Pool != nil && !g.pool.checked
+	if isFirst || n >= checkInterval-g.unchecked {
 		if err := g.Check(n); err != nil {
 			return err
 		}
@@ -134,7 +140,7 @@ func (g *Guard) Check(n int64) error {
 	g.unchecked = 0
 	for _, d := range g.disks {
 		room, now, err := d.room()
-		if err == nil && d.receives && g.unflushed > 0 && g.unflushed+n > room/amplification/g.keeper.guards.Load() {
+		if err == nil && d.receives && g.unflushed > 0 && g.needsFlush(n, room) {
 			if err := g.flush(g.target); err != nil {
 				return err
 			}
@@ -148,7 +154,12 @@ func (g *Guard) Check(n int64) error {
 			return d.refusal(now)
 		}
 	}
-	return nil
+	return g.checkPool(n)
+}
+
+// needsFlush reports whether n more unflushed bytes could exceed this Guard's share of some room.
+func (g *Guard) needsFlush(n, room int64) bool {
+	return g.unflushed+n > room/amplification/g.keeper.guards.Load()
 }
 
 // room returns how many more bytes the disk may take, which is negative if it has taken too many.
