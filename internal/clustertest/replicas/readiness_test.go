@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -311,5 +312,30 @@ func TestOwnerWithAFailedPoolHandsOver(t *testing.T) {
 			fixture.Must(c.t, c.takeOver(api.ReplicaPost{}))
 			c.awaitTakeover(time.Second)
 		},
+	})
+}
+
+func TestRoundThatDoesNotFitIsRepeatedSeldomAndEndsTheProtection(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverCluster(t, 1)
+		var attempts atomic.Int64
+		c.holder.Containers.FailOn(func(action, _ string) error {
+			if action != "receive" {
+				return nil
+			}
+			time.Sleep(25 * time.Second) // it fills the pool
+			attempts.Add(1)
+			return errPoolFull
+		})
+		c.within(3*time.Minute, "a round fails", func() bool { return attempts.Load() == 1 })
+		c.Advance(10 * time.Second)
+		c.Consistently(230*time.Second, "the holder is not ready, and gets no round", func() error {
+			return errors.Join(
+				fixture.CheckEqual(c.third.View().HolderObstacle(c.replication(c.id)),
+					"the holder could not start it: it cannot store the rounds: the pool is full"),
+				fixture.CheckEqual(attempts.Load(), 1))
+		})
+		c.holder.Containers.FailOn(nil)
+		c.awaitHolder(c.holder)
 	})
 }

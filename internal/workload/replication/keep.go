@@ -190,7 +190,7 @@ func (s *Service) keepReplica(ctx context.Context, call KeepCall) error {
 	}
 	err = s.keepUnknown(ctx, view.View, call, chains)
 	if r.LacksFirstRound() { // another member may take its place, which leaves these checkpoints alone
-		s.recordReceived(ctx, r.Instance, err)
+		s.recordReceived(ctx, r.Instance, err, 0)
 	}
 	if err != nil || !r.AwaitsReview(r.Receiver()) || !view.Has(state.FeatureKeptReplicas) {
 		return err

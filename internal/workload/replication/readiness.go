@@ -37,7 +37,8 @@ const (
 	maxReadinessBatch = 256
 	// askTimeout bounds a ReadinessCall.
 	askTimeout = 5 * time.Second
-	// failureMemory is how long the failure of a round counts against its receiver. It exceeds maxRetryDelay.
+	// failureMemory is how long the failure of a round counts against its receiver, besides the time that the next round needs
+	// to begin and to fail in the same way. It exceeds maxRetryDelay.
 	failureMemory = 3 * time.Minute
 )
 
@@ -48,9 +49,10 @@ type ReadinessCall struct {
 
 // A roundFailure describes the latest rounds of an instance that have failed on this member as their receiver.
 type roundFailure struct {
-	count  int
-	reason string
-	at     time.Time
+	// confirmed is false after a single failure that may have been an accident. A lack of space is none.
+	confirmed bool
+	reason    string
+	until     time.Time
 }
 
 // A hostCheck examines this host for the instances of one view.
@@ -110,8 +112,8 @@ func (c *hostCheck) storageObstacle(ctx context.Context, r *state.Replication) s
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// One failure may be an accident. Without the owner no round could clear the failures, so the other checks decide.
-	if f := c.failures[r.Instance]; f.count > 1 && time.Since(f.at) < failureMemory && isOnline(c.view, r.Owner) {
+	// Without the owner no round could clear the failures, so the other checks decide.
+	if f := c.failures[r.Instance]; f.confirmed && time.Now().Before(f.until) && isOnline(c.view, r.Owner) {
 		return "it cannot store the rounds: " + f.reason
 	}
 	return ""
@@ -209,15 +211,19 @@ func (c *hostCheck) memoryObstacle(r *state.Replication) string {
 }
 
 // recordReceived remembers whether a round has failed for a cause on this member.
-func (s *Service) recordReceived(ctx context.Context, instance string, err error) {
+func (s *Service) recordReceived(ctx context.Context, instance string, err error, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.failures, func(_ string, f roundFailure) bool { return time.Since(f.at) >= failureMemory })
+	maps.DeleteFunc(s.failures, func(_ string, f roundFailure) bool { return !time.Now().Before(f.until) })
 	switch {
 	case err == nil:
 		delete(s.failures, instance)
 	case ctx.Err() == nil && !link.IsPeerFailure(err):
-		s.failures[instance] = roundFailure{count: s.failures[instance].count + 1, reason: api.AsError(err).Message, at: time.Now()}
+		_, isRepeated := s.failures[instance]
+		s.failures[instance] = roundFailure{
+			confirmed: isRepeated || errors.Is(err, api.DiskFull), reason: api.AsError(err).Message,
+			until: time.Now().Add(failureMemory + fullDelay(err, took) + took),
+		}
 	}
 }
 

@@ -45,8 +45,9 @@ func (s *Service) Receive(ctx context.Context, call RoundCall, conn io.ReadWrite
 		return err
 	}
 	capturedAt := s.cfg.Now() // the owner captures the volumes only after this end has spoken
+	begun := time.Now()
 	result, err := s.cfg.Storage.Receive(ctx, conn, in)
-	s.recordReceived(ctx, r.Instance, err)
+	s.recordReceived(ctx, r.Instance, err, time.Since(begun))
 	if err != nil || call.Kind == roundSeed {
 		return err
 	}

@@ -23,6 +23,8 @@ const (
 	commitTimeout = 30 * time.Second
 	// maxRetryDelay bounds the delay after a failed round.
 	maxRetryDelay = time.Minute
+	// maxFullDelay bounds the delay after a round that did not fit.
+	maxFullDelay = 30 * time.Minute
 	// returnTimeout is how long Sync waits for the leader to notice a holder that has just returned.
 	returnTimeout = 10 * time.Second
 	// readyTimeout is how long Sync waits for a holder to be chosen, or to finish a cleanup.
@@ -38,9 +40,18 @@ func (s *Service) scheduledRound(ctx context.Context, r *state.Replication, kind
 	if errors.Is(err, errInterrupted) {
 		return now.Add(time.Second), nil
 	} else if err != nil {
-		return now.Add(max(min(r.Interval, maxRetryDelay), min(took, r.Interval))), err
+		return now.Add(max(min(r.Interval, maxRetryDelay), min(took, r.Interval), fullDelay(err, took))), err
 	}
 	return nextRound(now, r.Interval, took), nil
+}
+
+// fullDelay returns the least delay after a round that has failed with err. A round that does not fit leaves the containers of its
+// receiver only their reserve, so such rounds may take a tenth of the time.
+func fullDelay(err error, took time.Duration) time.Duration {
+	if !errors.Is(err, api.DiskFull) {
+		return 0
+	}
+	return min(10*took, maxFullDelay)
 }
 
 // nextRound returns the next multiple of the interval, so that a member's rounds coincide and share their commits. It leaves a
