@@ -152,6 +152,14 @@ func (*Hardware) Images(context.Context, storage.Pool) ([]string, error) { retur
 // Guard returns nil: the pools do not share the database's disk.
 func (*Hardware) Guard(context.Context, storage.Pool) *reserve.Guard { return nil }
 
+// PoolSpace knows no pool. Tests of that use real pools.
+func (*Hardware) PoolSpace(context.Context, storage.Pool) (space storage.Space, known bool) {
+	return space, false
+}
+
+// EstimateUsage knows no volume.
+func (*Hardware) EstimateUsage(context.Context, storage.Pool, storage.Volume) int64 { return -1 }
+
 // Maintain returns at once.
 func (*Hardware) Maintain(context.Context, func() []storage.Pool) {}
 

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"incusd/api"
 	"incusd/internal/base/collect"
@@ -19,6 +20,9 @@ import (
 
 // buildObservers constructs the doctor and the metrics.
 func (d *Daemon) buildObservers() {
+	spaces := sync.OnceValue(func() *doctor.PoolSpaces { // buildServices constructs its dependencies
+		return &doctor.PoolSpaces{Meter: d.host.Pools, Pools: d.pools, LocalVolume: d.entities.LocalVolume}
+	})
 	d.monitor = doctor.NewHostMonitor(func(ctx context.Context) []api.HostProblem {
 		id := d.current.ID()
 		hostProblems := d.host.Check(ctx, d.current.Local().View, id)
@@ -26,7 +30,8 @@ func (d *Daemon) buildObservers() {
 		if join, isJoining := d.local.Join(); isJoining && join.Committing || id != d.current.ID() {
 			hostProblems = nil
 		}
-		return slices.Concat(hostProblems, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
+		nearlyFull := spaces().Problems(ctx, d.current.Local().View, id)
+		return slices.Concat(hostProblems, nearlyFull, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
 	})
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,
@@ -51,6 +56,7 @@ func (d *Daemon) buildObservers() {
 	})
 	d.metrics = metrics.New(metrics.Config{
 		ID: d.current.ID, Report: own.Local, Health: d.doctor.Health, Operations: d.operations.Len, Webhooks: d.publisher.Webhooks.Counts,
+		Pools: func(ctx context.Context) map[string]storage.Space { return spaces().Measure(ctx) },
 	})
 }
 

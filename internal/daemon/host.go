@@ -12,6 +12,7 @@ import (
 	"incusd/internal/base/durable/reserve"
 	"incusd/internal/cluster/mesh"
 	"incusd/internal/cluster/rollout"
+	"incusd/internal/doctor"
 	"incusd/internal/doctor/hostcheck"
 	"incusd/internal/host/hardware"
 	"incusd/internal/host/hooks"
@@ -89,6 +90,7 @@ type Host struct {
 type Pools interface {
 	entities.StorageDrivers
 	catalog.Storage
+	doctor.SpaceMeter
 	PoolOwner(ctx context.Context, p storage.Pool) string
 	Images(ctx context.Context, p storage.Pool) (fingerprints []string, err error)
 	Guard(ctx context.Context, p storage.Pool) *reserve.Guard

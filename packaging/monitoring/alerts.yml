@@ -110,6 +110,16 @@ groups:
           summary: "{{ $labels.warning }} in {{ $labels.job }}"
           description: "For details, run: incus cluster doctor"
 
+      - alert: IncusPoolNearlyFull
+        expr: incus_storage_pool_used_ratio >= 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The storage pool {{ $labels.pool }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full
+            ({{ $labels.resource }})
+          description: "For its largest users and the next step, run: incus cluster doctor"
+
       - alert: IncusPoolFailed
         expr: max by (job, pool, member) (incus_storage_pool_failed) == 1
         labels: {severity: critical}

@@ -49,6 +49,7 @@ var causes = map[string]cause{
 	"IncusInstanceRestartsOften":    {members: 1, labels: `name="web"`, begin: crashRepeatedly},
 	"IncusBackupFailing":            {members: 1, labels: `subject="db"`, begin: loseRepository},
 	"IncusBackupRepositoryProblem":  {members: 1, labels: `repository="offsite"`, begin: leaveKitUnconfirmed},
+	"IncusPoolNearlyFull":           {members: 1, labels: `pool="local", resource="data"`, begin: fillPool},
 	"IncusPoolFailed":               {members: 1, labels: `pool="local"`, begin: breakPool},
 	"IncusPoolOrNetworkUnavailable": {members: 1, labels: `warning="Storage pool unavailable"`, begin: losePool},
 }
@@ -310,6 +311,15 @@ func losePool(t *testing.T, all cluster) func() {
 
 // breakPool makes the disk of a pool read-only, as a file system does after an I/O error.
 func breakPool(t *testing.T, all cluster) func() {
+	disk := createSmallPool(t, all)
+	servers.Await(t, "<nil>", func() string { // it is busy while a file is being written
+		return fmt.Sprint(syscall.Mount("", disk, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	})
+	return func() { must(t, syscall.Mount("", disk, "", syscall.MS_REMOUNT, "")) }
+}
+
+// createSmallPool creates the pool "local" on a disk of 16 MiB, and returns its directory.
+func createSmallPool(t *testing.T, all cluster) string {
 	disk := all[0].Dir + ".disk"
 	must(t, os.Mkdir(disk, 0o711))
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=16m"); err != nil {
@@ -317,8 +327,11 @@ func breakPool(t *testing.T, all cluster) func() {
 	}
 	t.Cleanup(func() { must(t, syscall.Unmount(disk, syscall.MNT_DETACH)) })
 	all[0].Incus("storage", "create", "local", "dir", "source="+disk)
-	servers.Await(t, "<nil>", func() string { // it is busy while a file is being written
-		return fmt.Sprint(syscall.Mount("", disk, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
-	})
-	return func() { must(t, syscall.Mount("", disk, "", syscall.MS_REMOUNT, "")) }
+	return disk
+}
+
+func fillPool(t *testing.T, all cluster) func() {
+	ballast := createSmallPool(t, all) + "/ballast"
+	must(t, os.WriteFile(ballast, make([]byte, 15<<20), 0o600))
+	return func() { must(t, os.Remove(ballast)) }
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/common/expfmt"
 
 	"incusd/api"
+	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/webhook"
 	"incusd/internal/trust"
@@ -42,6 +43,8 @@ type Config struct {
 	Operations func() int
 	// Webhooks, if set, returns the counts of this member's notifications.
 	Webhooks func() []webhook.Counts
+	// Pools, if set, measures this member's storage pools, by name.
+	Pools func(context.Context) map[string]storage.Space
 }
 
 // Metrics are those of one daemon. The methods may be called from any goroutine.
@@ -137,6 +140,9 @@ func (m *Metrics) Write(ctx context.Context, w io.Writer, scrape Scrape) error {
 		now.gauge("incus_cluster_writable", "1 if changes can be committed through this member, otherwise 0.", one(scrape.Writable))
 		m.addCluster(ctx, &now, scrape.View)
 		m.addMember(&now, scrape.View)
+		if m.cfg.Pools != nil {
+			now.addPoolSpace(m.cfg.Pools(ctx))
+		}
 		sources = append(sources, m.counted)
 	}
 	read.MustRegister(now)

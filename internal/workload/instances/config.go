@@ -91,6 +91,7 @@ type Volumes interface {
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
 	ResizeVolume(ctx context.Context, p storage.Pool, v storage.Volume) error
 	VolumeUsage(ctx context.Context, p storage.Pool, v storage.Volume) (used, total int64, err error)
+	VolumeSpace(ctx context.Context, p storage.Pool, v storage.Volume) (space storage.VolumeSpace, known bool)
 }
 
 // NICs manages the host side of containers' NICs; *network.Manager implements it.

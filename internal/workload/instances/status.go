@@ -8,6 +8,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
+	"incusd/internal/host/storage"
 	"incusd/internal/state"
 )
 
@@ -120,16 +121,32 @@ func (s Status) Metrics(ctx context.Context, view *state.View, i *state.Instance
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
-	root, err := s.rootVolume(view, i)
-	if err != nil {
-		return all, nil //nolint // the other metrics are valid
+	if root, err := s.rootVolume(view, i); err == nil {
+		all = append(all, s.diskMetrics(ctx, root.pool, root.volume, "/")...)
 	}
-	used, total, err := s.cfg.Volumes.VolumeUsage(ctx, root.pool, root.volume)
-	if err != nil || total <= 0 { // it has no size of its own
-		return all, nil //nolint // the same
+	for _, attached := range view.AttachedVolumes(i) {
+		row, _ := view.Entity(attached.Parent)
+		pool, volume, err := s.cfg.LocalVolume(row)
+		if err != nil {
+			continue // the other metrics are valid
+		}
+		for _, disk := range attached.Devices {
+			all = append(all, s.diskMetrics(ctx, pool, volume, disk["path"])...)
+		}
 	}
-	labels := []string{"device", root.pool.Name, "fstype", root.pool.Driver, "mountpoint", "/"}
-	free := float64(max(total-max(used, 0), 0))
-	return append(all, runtime.Metric{Name: "filesystem_size_bytes", Labels: labels, Value: float64(total)},
-		runtime.Metric{Name: "filesystem_free_bytes", Labels: labels, Value: free}, runtime.Metric{Name: "filesystem_avail_bytes", Labels: labels, Value: free}), nil
+	return all, nil
+}
+
+// diskMetrics returns the known metrics of a volume that a container has at mountpoint.
+func (s Status) diskMetrics(ctx context.Context, pool storage.Pool, volume storage.Volume, mountpoint string) []runtime.Metric {
+	space, known := s.cfg.Volumes.VolumeSpace(ctx, pool, volume)
+	if !known {
+		return nil
+	}
+	labels := []string{"device", pool.Name, "fstype", pool.Driver, "mountpoint", mountpoint}
+	return []runtime.Metric{
+		{Name: "filesystem_size_bytes", Labels: labels, Value: float64(space.Size)},
+		{Name: "filesystem_free_bytes", Labels: labels, Value: float64(space.Free)},
+		{Name: "filesystem_avail_bytes", Labels: labels, Value: float64(space.Available)},
+	}
 }

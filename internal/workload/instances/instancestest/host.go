@@ -249,6 +249,11 @@ func (m *Host) VolumeUsage(context.Context, storage.Pool, storage.Volume) (used,
 	return 4096, 0, nil
 }
 
+// VolumeSpace knows no volume. Tests of that use real pools.
+func (m *Host) VolumeSpace(context.Context, storage.Pool, storage.Volume) (space storage.VolumeSpace, known bool) {
+	return space, false
+}
+
 // SetMissing names what the host lacks: network interfaces, and "memory" for that cgroup controller.
 func (m *Host) SetMissing(names ...string) {
 	m.mu.Lock()

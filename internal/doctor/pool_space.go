@@ -1,0 +1,141 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"incusd/api"
+	"incusd/internal/doctor/findings"
+	"incusd/internal/host/storage"
+	"incusd/internal/shared/textfmt"
+	"incusd/internal/state"
+)
+
+const (
+	// A pool is nearly full from nearlyFullRatio, and stays so down to relievedRatio, so that its warning does not flap.
+	nearlyFullRatio, relievedRatio = 0.9, 0.88
+	// usersTimeout bounds the wait for the usage of volumes. Those that take longer appear after a later check.
+	usersTimeout = 5 * time.Second
+	// maxUsers is the number of users that a problem names.
+	maxUsers = 3
+)
+
+// A SpaceMeter measures the pools and volumes of this host; *storage.Manager implements it.
+type SpaceMeter interface {
+	PoolSpace(ctx context.Context, p storage.Pool) (space storage.Space, known bool)
+	EstimateUsage(ctx context.Context, p storage.Pool, v storage.Volume) int64
+	LatestCheckpoints(ctx context.Context, p storage.Pool, prefix string) ([]storage.Volume, error)
+}
+
+// PoolSpaces observes how full this member's pools are.
+type PoolSpaces struct {
+	Meter SpaceMeter
+	Pools func() []storage.Pool
+	// LocalVolume returns a custom volume as this member has it.
+	LocalVolume func(row *state.Entity) (storage.Pool, storage.Volume, error)
+
+	// reported has the IDs of the pools that the last call of Problems has returned.
+	reported []string
+}
+
+// Measure returns the space of the available pools, by name. It blocks for less than a second.
+func (s *PoolSpaces) Measure(ctx context.Context) map[string]storage.Space {
+	var mu sync.Mutex
+	var measuring sync.WaitGroup
+	spaces := map[string]storage.Space{}
+	for _, pool := range s.Pools() {
+		measuring.Go(func() {
+			if space, known := s.Meter.PoolSpace(ctx, pool); known {
+				mu.Lock()
+				defer mu.Unlock()
+				spaces[pool.Name] = space
+			}
+		})
+	}
+	measuring.Wait()
+	return spaces
+}
+
+// Problems returns a problem for each pool that is nearly full. It must not be called concurrently.
+func (s *PoolSpaces) Problems(ctx context.Context, view *state.View, member string) (problems []api.HostProblem) {
+	spaces, before := s.Measure(ctx), s.reported
+	s.reported = nil
+	for _, pool := range s.Pools() {
+		space := spaces[pool.Name]
+		fullest := slices.MaxFunc(space.Resources(), func(a, b storage.Resource) int { return cmp.Compare(a.Ratio, b.Ratio) })
+		if fullest.Ratio < relievedRatio || fullest.Ratio < nearlyFullRatio && !slices.Contains(before, pool.ID) {
+			continue
+		}
+		cause := fmt.Sprintf("the storage pool %q is nearly full: it has used %d%% of %s (%s of %s free)", pool.Name,
+			int(100*fullest.Ratio), fullest.Description, textfmt.DecimalSize(space.Free), textfmt.DecimalSize(space.Size()))
+		if users := s.largestUsers(ctx, pool, s.usersOf(ctx, view, member, pool)); len(users) > 0 {
+			cause += ". Its largest users, without their snapshots: " + strings.Join(users, ", ")
+		}
+		s.reported = append(s.reported, pool.ID)
+		problems = append(problems, api.HostProblem{
+			Severity: api.SeverityWarning, Code: string(findings.PoolDegraded), PoolID: pool.ID, Cause: cause, Remedy: fullest.Remedy,
+		})
+	}
+	return problems
+}
+
+// usersOf returns the volumes of the instances, custom volumes and replicas in a pool of a member, by their description.
+func (s *PoolSpaces) usersOf(ctx context.Context, view *state.View, member string, pool storage.Pool) map[string][]storage.Volume {
+	users := map[string][]storage.Volume{}
+	add := func(kind, project, name string, v storage.Volume) {
+		if project != api.DefaultProject {
+			name = project + "/" + name
+		}
+		users[kind+" "+name] = append(users[kind+" "+name], v)
+	}
+	for _, i := range view.InstancesOn(member) {
+		if _, devices := view.Expand(i); state.RootPool(devices) == pool.Name {
+			add("instance", i.Project, i.Name, storage.ContainerVolume(i.Root()))
+		}
+	}
+	for _, row := range view.Entities(state.EntityVolume) {
+		if row.Pool != pool.Name || row.Home() != member {
+			continue
+		}
+		if _, volume, err := s.LocalVolume(row); err == nil {
+			add("volume", row.Project, row.Name, volume)
+		}
+	}
+	checkpoints, _ := s.Meter.LatestCheckpoints(ctx, pool, state.ReplicaChainPrefix) // the other users are still worth naming
+	for _, r := range view.ReplicationsOn(member) {
+		i, _ := view.Instance(r.Instance)
+		for _, v := range r.Volumes {
+			chain := state.ReplicaChain(r.Instance, v.Parent)
+			n := slices.IndexFunc(checkpoints, func(c storage.Volume) bool { return strings.Contains(c.ID, chain) })
+			if n >= 0 && r.Owner != member {
+				add("replica of", i.Project, i.Name, checkpoints[n])
+			}
+		}
+	}
+	return users
+}
+
+// largestUsers describes the users that take the most space, the largest first.
+func (s *PoolSpaces) largestUsers(ctx context.Context, pool storage.Pool, users map[string][]storage.Volume) (largest []string) {
+	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
+	defer cancel()
+	sizes := map[string]int64{}
+	for name, volumes := range users {
+		for _, v := range volumes {
+			if used := s.Meter.EstimateUsage(ctx, pool, v); used > 0 {
+				sizes[name] += used
+			}
+		}
+	}
+	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
+	for _, name := range names[:min(len(names), maxUsers)] {
+		largest = append(largest, fmt.Sprintf("%s (%s)", name, textfmt.DecimalSize(sizes[name])))
+	}
+	return largest
+}
