@@ -199,8 +199,9 @@ func configureIPv6(n Network) error {
 	if address(n, "ipv6.address") == "" {
 		off = "1"
 	}
-	for key, value := range map[string]string{"accept_ra": "0", "autoconf": "0", "disable_ipv6": off} {
-		if err := sysctl("net/ipv6/conf/"+n.Name+"/"+key, value); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	// During duplicate address detection, dnsmasq could not answer the first container's router solicitation.
+	for _, s := range [][2]string{{"accept_ra", "0"}, {"accept_dad", "0"}, {"autoconf", "0"}, {"disable_ipv6", off}} {
+		if err := sysctl("net/ipv6/conf/"+n.Name+"/"+s[0], s[1]); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -257,19 +258,6 @@ func replaceAddresses(link netlink.Link, desired []string, remove func(netlink.L
 		a.Flags = 0x02 // IFA_F_NODAD: no other host on this bridge can have the address, so the kernel need not look for one
 		if err := netlink.AddrReplace(link, a); err != nil {
 			return fmt.Errorf("configure %s with the address %s: %w", link.Attrs().Name, text, err)
-		}
-	}
-	return nil
-}
-
-// enableForwarding enables IP forwarding for the routed address families of the bridge.
-func enableForwarding(n Network) error {
-	for key, path := range map[string]string{"ipv4": "net/ipv4/ip_forward", "ipv6": "net/ipv6/conf/all/forwarding"} {
-		if address(n, key+".address") == "" || n.Config[key+".routing"] == "false" {
-			continue
-		}
-		if err := sysctl(path, "1"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("enable forwarding for %s: %w", key, err)
 		}
 	}
 	return nil

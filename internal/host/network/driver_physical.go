@@ -105,7 +105,10 @@ func createVLAN(name string, parent netlink.Link, id int, n Network) (netlink.Li
 	if err != nil {
 		return nil, err
 	}
-	return link, netlink.LinkSetAlias(link, vlanMark(n))
+	if err := netlink.LinkSetAlias(link, vlanMark(n)); err != nil {
+		return nil, err
+	}
+	return link, refuseAdvertisements(name)
 }
 
 func vlanMark(n Network) string { return "incus:" + n.ID }

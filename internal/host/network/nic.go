@@ -211,7 +211,7 @@ func createNIC(record nicRecord, parent netlink.Link) error {
 		}
 	}
 	if parent == nil {
-		return nil
+		return refuseAdvertisements(hostName)
 	}
 	if err := disableIPv6(hostName); err != nil {
 		return err

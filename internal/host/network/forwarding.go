@@ -1,0 +1,64 @@
+package network
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"incusd/internal/base/durable"
+)
+
+// enableForwarding enables IP forwarding for the routed address families of the bridge.
+func enableForwarding(n Network) error {
+	isRouted := func(family string) bool {
+		return address(n, family+".address") != "" && n.Config[family+".routing"] != "false"
+	}
+	if isRouted("ipv4") {
+		if err := durable.IgnoreMissing(sysctl("net/ipv4/ip_forward", "1")); err != nil {
+			return fmt.Errorf("enable forwarding for ipv4: %w", err)
+		}
+	}
+	// A host that forwards already has the treatment of advertisements that its administrator has chosen.
+	if !isRouted("ipv6") || ipv6Setting("all", "forwarding") != "0" {
+		return nil
+	}
+	if err := keepAdvertisements(); err != nil {
+		return err
+	}
+	if err := sysctl("net/ipv6/conf/all/forwarding", "1"); err != nil {
+		return fmt.Errorf("enable forwarding for ipv6: %w", err)
+	}
+	return nil
+}
+
+// keepAdvertisements lets the interfaces that accept router advertisements continue to do so with forwarding. Otherwise the
+// kernel would delete the host's default route at once, and let its addresses expire. The directory also has "default", for an
+// uplink that appears later.
+func keepAdvertisements() error {
+	links, err := os.ReadDir("/proc/sys/net/ipv6/conf")
+	if err != nil {
+		return fmt.Errorf("list the interfaces with IPv6: %w", err)
+	}
+	for _, link := range links {
+		name := link.Name()
+		if ipv6Setting(name, "accept_ra") != "1" || ipv6Setting(name, "forwarding") != "0" {
+			continue
+		}
+		if err := durable.IgnoreMissing(sysctl("net/ipv6/conf/"+name+"/accept_ra", "2")); err != nil {
+			return fmt.Errorf("keep the router advertisements of %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// refuseAdvertisements keeps a container from becoming the host's router. Each interface that the daemon creates on the host
+// needs this, or disableIPv6, before it is up.
+func refuseAdvertisements(link string) error {
+	return durable.IgnoreMissing(sysctl("net/ipv6/conf/"+link+"/accept_ra", "0"))
+}
+
+// ipv6Setting returns a sysctl of an interface; "" if the interface or IPv6 is missing.
+func ipv6Setting(link, key string) string {
+	value, _ := os.ReadFile("/proc/sys/net/ipv6/conf/" + link + "/" + key)
+	return strings.TrimSpace(string(value))
+}
