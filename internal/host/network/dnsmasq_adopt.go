@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 
@@ -37,19 +37,26 @@ func processRecord(pid int, key string) string {
 }
 
 // adoptable returns the dnsmasq of an earlier daemon if it runs with that configuration; otherwise 0. A process whose
-// program has been upgraded is not adopted.
+// program or library has been upgraded is not adopted.
 func (m *Manager) adoptable(n Network, key string) int {
 	record, _ := os.ReadFile(filepath.Join(m.dir(n), processFile))
 	pids, _ := m.orphansOf(n) // stopOrphan reports the error
 	here, _ := os.Readlink("/proc/thread-self/ns/net")
 	for _, pid := range pids {
-		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
 		where, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", pid))
-		if string(record) == processRecord(pid, key) && !strings.HasSuffix(program, " (deleted)") && (err != nil || where == here) {
+		if string(record) == processRecord(pid, key) && !runsReplacedCode(pid) && (err != nil || where == here) {
 			return pid
 		}
 	}
 	return 0
+}
+
+// deletedCode matches an executable mapping of a deleted file in /proc/PID/maps.
+var deletedCode = regexp.MustCompile(`(?m)^\S+ r-xp .* \(deleted\)$`)
+
+func runsReplacedCode(pid int) bool {
+	mappings, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // the supervisor notices a process that has exited
+	return deletedCode.Match(mappings)
 }
 
 // watchAdopted is runOnce for a process that is not a child of this one.
