@@ -74,8 +74,9 @@ func (h *Host) pendingReboot() string {
 var (
 	kernelFile = regexp.MustCompile(`^vmlinu[xz]-(\d.*)$`)
 	leftover   = regexp.MustCompile(`\.(old|bak|sig|dpkg-\w+)$`)
-	// flavor matches the end of a kernel's release from its first word on, such as "-cloud-amd64".
-	flavor = regexp.MustCompile(`-[^\d].*$|-686(-pae)?$`)
+	// flavor matches the end of a kernel's release from its first word on, such as "-cloud-amd64" or ".el8_10.x86_64". Debian's
+	// "6.1.0-0.deb11.7-amd64" has a revision after its word.
+	flavor = regexp.MustCompile(`-[^\d].*$|-686(-pae)?$|\.[a-z][^-]*$`)
 	number = regexp.MustCompile(`\d{1,9}`)
 	// piRevision matches the revision in Raspberry Pi's "6.1.0-rpi8-rpi-v8", which is no part of the flavor.
 	piRevision = regexp.MustCompile(`-rpi(\d+)-rpi`)

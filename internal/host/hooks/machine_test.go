@@ -25,6 +25,12 @@ func TestNewerKernelNeedsAReboot(t *testing.T) {
 		{"Raspberry Pi, other models", "6.6.51+rpt-rpi-v8", "6.6.51+rpt-rpi-2712 6.6.51+rpt-rpi-v7l", ""},
 		{"Raspberry Pi, 6.1", "6.1.0-rpi7-rpi-v8", "6.1.0-rpi8-rpi-v8", "6.1.0-rpi8-rpi-v8"},
 		{"Raspberry Pi, 6.1, other models", "6.1.0-rpi8-rpi-v8", "6.1.0-rpi8-rpi-2712 6.1.0-rpi7-rpi-v8", ""},
+		{"Debian 11, backports", "6.1.0-0.deb11.7-amd64", "6.1.0-0.deb11.13-amd64", "6.1.0-0.deb11.13-amd64"},
+		{"Enterprise Linux", "4.18.0-553.el8_10.x86_64", "4.18.0-553.5.1.el8_10.x86_64", "4.18.0-553.5.1.el8_10.x86_64"},
+		{"Enterprise Linux, current", "4.18.0-553.5.1.el8_10.x86_64", "4.18.0-553.el8_10.x86_64 0-rescue-99f3", ""},
+		{"Enterprise Linux, other page size", "5.14.0-427.el9.aarch64", "5.14.0-427.el9.aarch64+64k", ""},
+		{"Oracle Linux", "5.15.0-200.131.27.el9uek.x86_64", "5.15.0-200.131.27.1.el9uek.x86_64", "5.15.0-200.131.27.1.el9uek.x86_64"},
+		{"Fedora", "6.8.9-300.fc40.x86_64", "6.8.10-200.fc40.x86_64", "6.8.10-200.fc40.x86_64"},
 		{"leftovers", "6.1.0-9-amd64", "6.2.0.old 6.2.0-1-amd64.dpkg-tmp 6.2.0-1-amd64.sig linux", ""},
 	} {
 		h := newHost(t)
