@@ -58,8 +58,13 @@ func leaveIncusAlone(m *machine) {
 
 func checkFiles(m *machine) {
 	m.says("dpkg --verify incusd; systemd-analyze verify incus.service incus.socket; systemd-sysusers incusd.conf; systemd-tmpfiles --create incusd.conf", "^$")
-	m.says(`find $(dpkg --listfiles incusd) -maxdepth 0 ! \( -user root -group root \( -type d -perm 755 -o -perm 644 \) \) -printf '%p %u %m\n' | grep -v '^/\. '`,
-		"^/usr/bin/incus root 755\n/usr/bin/incusd root 755$")
+	m.says(`find $(dpkg --listfiles incusd) -maxdepth 0 ! \( -user root -group root \( -type d -perm 755 -o -perm 644 \) \) -printf '%p %u %m\n' | grep -v '^/\. ' | LC_ALL=C sort`,
+		"^/usr/bin/incus root 755\n/usr/bin/incusd root 755\n/usr/lib/incusd/update-packages root 755$")
+	m.says("systemctl show incus -p After", "blk-availability.service")
+	m.says("systemd-analyze cat-config sysctl.d | grep ^fs.inotify.max_user_instances | tail -1", "= 1048576$")
+	m.says(`perl -e 'do "/etc/needrestart/conf.d/incusd.conf" or die; $rc = $nrconf{override_rc};
+		for $unit (@ARGV) { print "$unit=$rc->{$_};" for grep { $unit =~ $_ } keys %$rc }' incus.service incusd-upgrade-r-1.service ssh.service`,
+		"^incus.service=0;incusd-upgrade-r-1.service=0;$")
 	m.says("cd /var/lib/incus; stat -c '%U:%G %a' . unix.socket server.key database",
 		"^root:root 711\nroot:incus-admin 660\nroot:root 600\nroot:root 700$")
 	m.says("systemctl is-enabled incus incus.socket; systemctl is-active incus", "^enabled\nenabled\nactive$")

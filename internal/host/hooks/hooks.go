@@ -121,10 +121,12 @@ func (h *Host) command(name string) ([]string, error) {
 	if _, err := exec.LookPath("apt-get"); err != nil {
 		return nil, errNoDefault(path, "apt-get is not installed")
 	}
-	// Another attempt reinstalls the package, which restarts the daemon. The lock may be held by unattended-upgrades.
+	// Another attempt reinstalls the package, which restarts the daemon. The lock may be held by unattended-upgrades. apt also
+	// configures the packages that an earlier run has left unpacked, and dpkg would ask about their configuration files.
 	return []string{
 		"env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "install", "--yes", "--quiet", "--allow-downgrades", "--reinstall",
 		"--no-remove", "--option", "DPkg::Lock::Timeout=900", "--option", "Dpkg::Use-Pty=0",
+		"--option", "Dpkg::Options::=--force-confdef", "--option", "Dpkg::Options::=--force-confold",
 	}, nil
 }
 
