@@ -20,6 +20,7 @@ type Hooks struct {
 	// build, pendingReboot and programSpace are those of the hooks.Machine.
 	build, pendingReboot string
 	programSpace         int64
+	rebootObstacle       string
 }
 
 // Set installs a hook, which runs in a goroutine of its own and returns its exit status. nil removes the hook.
@@ -130,4 +131,18 @@ func (h *Hooks) Busy() string {
 		}
 	}
 	return ""
+}
+
+// SetRebootObstacle sets the result of RebootObstacle.
+func (h *Hooks) SetRebootObstacle(work string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.rebootObstacle = work
+}
+
+// RebootObstacle returns the work that a reboot would interrupt.
+func (h *Hooks) RebootObstacle(context.Context) string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.rebootObstacle
 }

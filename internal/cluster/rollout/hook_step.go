@@ -201,6 +201,11 @@ func (s *Service) confirm(ctx context.Context, r *state.Rollout) (objection repo
 	if o := memberObstacle(view.View, now, sv); o.exists() {
 		return waits(o.text), false, nil
 	}
+	if r.Step == api.RolloutStepReboot {
+		if work := s.cfg.Host.RebootObstacle(ctx); work != "" {
+			return waits(work), false, nil
+		}
+	}
 	objection = s.awaitWork(now)
 	return objection, objection.Outcome == "", nil
 }

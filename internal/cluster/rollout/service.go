@@ -42,6 +42,7 @@ type Host interface {
 	Start(ctx context.Context, run hooks.Run) error
 	Result(id string) hooks.Result
 	Busy() string
+	RebootObstacle(ctx context.Context) string
 }
 
 // Records keeps the ID of the last hook that this member has begun; *localstore.Store implements it.

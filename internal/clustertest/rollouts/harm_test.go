@@ -220,3 +220,28 @@ func TestEvacuationByAUserDuringTheStepRestoreIsKept(t *testing.T) {
 		c.requireLayout("m1: a*; m2 evacuated:; m3:")
 	})
 }
+
+func TestRebootWaitsForThePackageManagerOfItsHost(t *testing.T) {
+	const work = `"apt-get" (PID 7) holds the lock of dpkg`
+	withEach(t, 3, map[string]func(*cluster){
+		"which ends": func(c *cluster) {
+			c.host("m2").Hooks.SetRebootObstacle(work)
+			c.start(reboot("m2"))
+			c.awaitWaiting(work)
+			c.requireDowned("")
+			c.host("m2").Hooks.SetRebootObstacle("")
+			c.awaitFinish("m2")
+		},
+		"until the timeout": func(c *cluster) {
+			c.host("m2").Hooks.SetRebootObstacle(work)
+			post := reboot("m2")
+			post.Timeout = "15s"
+			c.start(post)
+			c.awaitPause(work)
+			c.host("m2").Hooks.SetRebootObstacle("")
+			c.Consistently(5*time.Second, "no member reboots", func() error { return fixture.CheckEqual(len(c.downedSoFar()), 0) })
+			c.control(api.RolloutResume)
+			c.awaitFinish("m2")
+		},
+	})
+}
