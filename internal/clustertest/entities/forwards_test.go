@@ -2,12 +2,35 @@ package entities_test
 
 import (
 	"fmt"
+	"net/netip"
 	"testing"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/clustertest/fixture"
 )
+
+func TestDeletedFloatingAddressReturnsAtOnce(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, _ := fixture.NewClusterWithOverlay(t, "10.9.0.1/24")
+		m1, post := c.Servers()[0], fixture.InstanceOnOverlay("web")
+		post.Devices["eth0"]["ipv4.address"] = "10.9.0.99"
+		fixture.Must(t, m1.Run(c.Context(), "POST", "/1.0/instances?target=m1", post))
+		host, floating := &m1.Hardware.Forwards, netip.MustParseAddr("198.51.100.1")
+		forward := api.NetworkForwardsPost{ListenAddress: floating.String()}
+		forward.Config = api.ConfigMap{api.ForwardTargetKey: "10.9.0.99"}
+		fixture.Must(t, m1.Do(c.Context(), "POST", "/1.0/networks/net0/forwards", forward, nil))
+		for range 2 { // a periodic refresh can hide one failure
+			c.Advance(5 * time.Second)
+			host.Announcements.Store(0)
+			host.Delete(floating)
+			c.Advance(200 * time.Millisecond)
+			if present, _ := host.Addresses(); !present[floating] || host.Announcements.Load() == 0 {
+				t.Fatalf("the host has %v, and has sent %d announcements", present, host.Announcements.Load())
+			}
+		}
+	})
+}
 
 func TestNewForwardCostsNothingForTheOthers(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {

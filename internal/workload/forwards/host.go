@@ -18,7 +18,8 @@ type Host interface {
 	EnableHairpin(port string, bridges []string) error
 
 	Addresses() (map[netip.Addr]bool, error)
-	AddAddress(a, own netip.Addr) (link string, err error)
+	WatchAddresses(ctx context.Context, deleted func(a netip.Addr, link int)) error
+	AddAddress(a, own netip.Addr, formerLink int) (link string, err error)
 	Deprecate(floating []netip.Addr) error
 	RemoveAddress(a netip.Addr) error
 	Announce(addresses []netip.Addr) error

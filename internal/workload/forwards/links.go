@@ -57,6 +57,24 @@ func (Kernel) Addresses() (map[netip.Addr]bool, error) {
 	return collect.Set(slices.Collect(maps.Keys(indexes))), err
 }
 
+// WatchAddresses reports each address that is deleted from an interface, until ctx ends or events are lost. It omits an address
+// whose lifetime has ended, because that is how a lease's expiry withdraws a floating address.
+func (Kernel) WatchAddresses(ctx context.Context, deleted func(a netip.Addr, link int)) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	updates := make(chan netlink.AddrUpdate)
+	if err := netlink.AddrSubscribe(updates, ctx.Done()); err != nil {
+		return fmt.Errorf("subscribe to the host's addresses: %w", err)
+	}
+	for update := range updates {
+		if !update.NewAddr && uint32(update.ValidLft) > 1 { // the kernel's timer may be a fraction of a second early
+			a, _ := netip.AddrFromSlice(update.LinkAddress.IP)
+			deleted(a.Unmap(), update.LinkIndex)
+		}
+	}
+	return nil
+}
+
 // routeTo returns the interface of the route to an address, and whether the address is on-link; nil without a route.
 func routeTo(a netip.Addr) (link netlink.Link, onLink bool) {
 	routes, err := netlink.RouteGet(a.AsSlice())
@@ -81,8 +99,16 @@ func hostAddress(a netip.Addr) *netlink.Addr {
 
 // AddAddress adds a floating address to the interface of its route or, without a route, to that with the address own. It
 // returns the name of that interface.
-func (Kernel) AddAddress(a, own netip.Addr) (name string, err error) {
-	link, _ := routeTo(a)
+//
+// formerLink is the index of the interface from which another program has deleted the address, or 0. That interface precedes
+// a route through a gateway, because its own address and route may be missing until DHCP has answered.
+func (Kernel) AddAddress(a, own netip.Addr, formerLink int) (name string, err error) {
+	link, onLink := routeTo(a)
+	if !onLink && formerLink != 0 {
+		if former, err := netlink.LinkByIndex(formerLink); err == nil && former.Attrs().MasterIndex == 0 {
+			link = former
+		}
+	}
 	if link == nil && own.IsValid() {
 		link, err = linkWith(own)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"incusd/internal/base/collect"
 	"incusd/internal/base/durable"
+	"incusd/internal/base/wait"
 	"incusd/internal/controller"
 	"incusd/internal/host/network"
 	"incusd/internal/raftstore"
@@ -57,6 +58,8 @@ type Reconciler struct {
 	hairpins map[string]bool
 	// announced has the new floating addresses, whose announcement is yet to be repeated.
 	announced []netip.Addr
+	// formerLinks has the interface of each floating address that another program has deleted.
+	formerLinks map[netip.Addr]int
 	// fresh is signaled for a new floating address, and by Refresh, which also sets refreshWanted.
 	fresh         controller.Signal
 	refreshWanted atomic.Bool
@@ -71,11 +74,17 @@ type record struct {
 
 // NewReconciler returns a Reconciler that keeps its record in file.
 func NewReconciler(env controller.Env, host Host, file string, expired func(instance string) bool, isEndpoint func(netip.Addr) bool) *Reconciler {
-	return &Reconciler{env: env, host: host, file: file, expired: expired, isEndpoint: isEndpoint, fresh: controller.NewSignal()}
+	return &Reconciler{
+		env: env, host: host, file: file, expired: expired, isEndpoint: isEndpoint,
+		formerLinks: map[netip.Addr]int{}, fresh: controller.NewSignal(),
+	}
 }
 
 // Run reconciles until ctx ends. Rules and addresses stay afterwards.
 func (r *Reconciler) Run(ctx context.Context) {
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	watcher.Go(func() { r.watchAddresses(ctx) })
 	regular := controller.Period{Length: refreshInterval}
 	var extra time.Time // when the repeated announcements and a wanted refresh are due; zero if none is
 	loop := controller.Loop{Watch: controller.Entities, Wake: r.fresh, Failure: "cannot apply network forwards; retrying"}
@@ -100,6 +109,29 @@ func (r *Reconciler) Run(ctx context.Context) {
 		}
 		return err
 	})
+}
+
+// watchAddresses has deleted floating addresses restored at once. systemd-networkd deletes them whenever it restarts.
+func (r *Reconciler) watchAddresses(ctx context.Context) {
+	for {
+		if err := r.host.WatchAddresses(ctx, r.addressDeleted); err != nil {
+			r.env.Log.Debug("cannot watch the floating addresses; retrying", "err", err)
+		}
+		if !wait.Sleep(ctx, 2*retryInterval) { // a shorter period would keep postponing the refresh
+			return
+		}
+		r.Refresh() // events were lost
+	}
+}
+
+func (r *Reconciler) addressDeleted(a netip.Addr, link int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.record != nil && slices.Contains(r.record.Floating, a) {
+		r.formerLinks[a] = link
+		r.applied = plan{}
+		r.fresh.Notify()
+	}
 }
 
 // Withheld returns the floating addresses that the last pass has left out, because they are other members' endpoints.
@@ -287,7 +319,8 @@ func (r *Reconciler) add(ctx context.Context, view *raftstore.View, a netip.Addr
 	if !current && r.host.NeighborAt(ctx, a) != nil {
 		return false, nil // the address has moved, which a stale view does not show
 	}
-	link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()))
+	link, err := r.host.AddAddress(a, clusterAddress(view, r.env.Store.ID()), r.formerLinks[a])
+	delete(r.formerLinks, a)
 	if errors.Is(err, errNoRoute) {
 		// Traffic that is routed here is forwarded without the address, and the next refresh tries again.
 		r.env.Log.Warn("cannot announce a floating address", "address", a, "err", err)

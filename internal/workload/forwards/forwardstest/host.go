@@ -15,6 +15,7 @@ import (
 // to use.
 type Host struct {
 	addresses sync.Map // has a key for each netip.Addr
+	deleted   atomic.Pointer[func(netip.Addr, int)]
 	// Listings counts the calls of Addresses, and Announcements the addresses that Announce has been given.
 	Listings, Announcements atomic.Int64
 	// Remote puts the host on a LAN of its own.
@@ -51,8 +52,21 @@ func (h *Host) Addresses() (map[netip.Addr]bool, error) {
 	return present, nil
 }
 
+// WatchAddresses reports the calls of Delete until ctx ends.
+func (h *Host) WatchAddresses(ctx context.Context, deleted func(netip.Addr, int)) error {
+	h.deleted.Store(&deleted)
+	<-ctx.Done()
+	return nil
+}
+
+// Delete removes an address as another program would. The daemon must be running.
+func (h *Host) Delete(a netip.Addr) {
+	h.addresses.Delete(a)
+	(*h.deleted.Load())(a, 2)
+}
+
 // AddAddress adds an address to the interface eth0.
-func (h *Host) AddAddress(a, _ netip.Addr) (link string, err error) {
+func (h *Host) AddAddress(a, _ netip.Addr, _ int) (link string, err error) {
 	h.addresses.Store(a, true)
 	return "eth0", nil
 }
