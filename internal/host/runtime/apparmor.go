@@ -38,13 +38,27 @@ mount fstype=cgroup2 -> /sys/fs/cgroup/,`
 // credentialsRule lets systemd 254 and later make a service's credentials read-only.
 const credentialsRule = "mount options=(ro,remount,bind,nosuid,nodev,noexec,nosymfollow) -> /dev/shm/,"
 
-// canAllowCredentials reports whether the host's parser accepts credentialsRule. That of Debian 12 lacks nosymfollow.
-func canAllowCredentials() bool {
+// userNamespaceRule lets services create user namespaces, which AppArmor mediates from version 4 on. Only Debian's LXC has
+// the rule in its generated profile.
+const userNamespaceRule = "userns,"
+
+// appArmorParser is the program that LXC runs.
+const appArmorParser = "/sbin/apparmor_parser"
+
+// acceptsRule reports whether a parser accepts a rule. That of Debian 12 knows neither nosymfollow nor userns.
+func acceptsRule(parser, rule string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "/sbin/apparmor_parser", "--skip-kernel-load", "--skip-cache")
-	cmd.Stdin = strings.NewReader("profile probe { " + credentialsRule + " }")
+	cmd := exec.CommandContext(ctx, parser, "--skip-kernel-load", "--skip-cache")
+	cmd.Stdin = strings.NewReader("profile probe { " + rule + " }")
 	return cmd.Run() == nil
+}
+
+// allowUserNamespaces adds userNamespaceRule if the parser knows it. A deny rule in raw.apparmor takes precedence.
+func (s *Spec) allowUserNamespaces(parser string) {
+	if rawValue(s.Raw, "apparmor.profile") == "" && acceptsRule(parser, userNamespaceRule) {
+		s.AppArmor += "\n" + userNamespaceRule
+	}
 }
 
 // newMountAPI are the system calls whose mounts AppArmor cannot tell apart. With ENOSYS, programs fall back to mount(2).
@@ -122,7 +136,7 @@ func (r *Runtime) confinePrivileged(s *Spec) ([]Mount, error) {
 		return nil, nil
 	}
 	file, dropIn := r.path(s.Name, "no-sandboxes.conf"), noSandboxes
-	if canAllowCredentials() {
+	if acceptsRule(appArmorParser, credentialsRule) {
 		s.AppArmor += "\n" + credentialsRule
 	} else {
 		dropIn += "ImportCredential=\n"

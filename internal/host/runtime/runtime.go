@@ -263,6 +263,9 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", nil, err
 	}
+	if hasAppArmor() {
+		s.allowUserNamespaces(appArmorParser)
+	}
 	override, err := r.confinePrivileged(&s)
 	if err != nil {
 		return now, "", nil, err
