@@ -93,6 +93,7 @@ const (
 	LXCUnavailable        Code = "lxc_unavailable"
 	IDRange               Code = "id_range"
 	CgroupMissing         Code = "cgroup_missing"
+	KernelLimit           Code = "kernel_limit"
 	AppArmorDisabled      Code = "apparmor_disabled"
 	AppArmorParserMissing Code = "apparmor_parser_missing"
 	FirewallBlocks        Code = "firewall_blocks"
@@ -122,7 +123,7 @@ func Codes() []Code {
 		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
-		BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
+		KernelLimit, BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
 		InstanceDown,
 		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed, ACLNamesMembers, HostNamesServed,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, BridgeSplit, TiedToHost, SiteHasQuorum, ElectionTimeout,

@@ -40,7 +40,7 @@ func hostFindings(e Evidence) (findings, notes []api.Finding) {
 	members := map[group][]string{}
 	for _, m := range e.Members {
 		for _, p := range hostProblems(m) {
-			g := group{p, !affects(m, Code(p.Code))}
+			g := group{p, !affects(m, p)}
 			if g.note {
 				g.Severity = api.SeverityNotice
 			} else if g.Severity == api.SeverityError && !m.HasInstances && Code(p.Code) != RouteCaptured {
@@ -85,8 +85,10 @@ func hostProblems(m Member) []api.HostProblem {
 }
 
 // affects reports whether a problem matters for the way in which the member is used.
-func affects(m Member, code Code) bool {
-	switch code {
+func affects(m Member, problem api.HostProblem) bool {
+	switch Code(problem.Code) {
+	case KernelLimit: // the check has counted the containers, including those of other members
+		return problem.Severity != api.SeverityNotice
 	case FirewallBlocks, ACLUnenforced, NotListening, PoolCleanup, PoolDegraded, ZFSEncryption, ResticUnavailable:
 		return true
 	case RouteCaptured, SubnetOverlap:

@@ -20,3 +20,14 @@ func TestHostProblemIsAFindingOnlyWhereItAffectsInstances(t *testing.T) {
 		}
 	}
 }
+
+func TestKernelLimitIsAFindingOnlyIfContainersWouldExceedIt(t *testing.T) {
+	member := func(name, severity string, hasInstances bool) Member {
+		host := &api.MemberHost{Problems: []api.HostProblem{{Severity: severity, Code: string(KernelLimit)}}}
+		return Member{Name: name, Report: &api.MemberReport{Host: host}, HasInstances: hasInstances}
+	}
+	findings, notes := hostFindings(Evidence{Members: []Member{member("spare", api.SeverityWarning, false), member("small", api.SeverityNotice, true)}})
+	if len(findings) != 1 || findings[0].Members[0] != "spare" || len(notes) != 1 || notes[0].Members[0] != "small" {
+		t.Errorf("findings %v, notes %v", findings, notes)
+	}
+}

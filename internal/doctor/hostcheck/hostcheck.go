@@ -1,5 +1,6 @@
 // Package hostcheck checks whether this host can run containers and connect them: LXC, ID ranges, cgroup controllers,
-// AppArmor, network ACLs and the firewall. It also checks restic, if the cluster has a backup repository. It changes nothing.
+// kernel limits, AppArmor, network ACLs and the firewall. It also checks restic, if the cluster has a backup repository. It
+// changes nothing.
 //
 // Severities assume that the member has containers; package health lowers them if it has none.
 package hostcheck
@@ -46,6 +47,9 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 	}
 	root := os.DirFS("/")
 	problems := c.checkLXC()
+	if len(problems) == 0 {
+		problems = checkLimits(root, demandOn(member, view.Instances(""), view.ReplicationsOn(member)))
+	}
 	if os.Geteuid() == 0 {
 		idProblems := checkIDs(root, idmap.HostRange())
 		if len(idProblems) == 0 { // otherwise their remedy names both ranges
@@ -54,6 +58,7 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 		problems = append(problems, idProblems...)
 		problems = append(problems, checkCgroups(runtime.MissingControllers())...)
 		problems = append(problems, checkAppArmor(root)...)
+		problems = append(problems, checkUnconfinedRestriction(root)...)
 	}
 	problems = append(problems, checkACLs(c.acls)...)
 	if len(c.acls.FilteredBridges()) > 0 || slices.ContainsFunc(view.Entities(state.EntityNetwork), (*state.Entity).IsIsolated) {
@@ -140,6 +145,16 @@ func checkAppArmor(root fs.FS) []api.HostProblem {
 	}
 	return problem(api.SeverityError, findings.AppArmorParserMissing,
 		"AppArmor is enabled but apparmor_parser is missing, so containers do not start", "run `apt-get install --reinstall apparmor`")
+}
+
+// checkUnconfinedRestriction notes a setting of Ubuntu that is known to break systemd-networkd in the containers of Incus.
+func checkUnconfinedRestriction(root fs.FS) []api.HostProblem {
+	if read(root, "proc/sys/kernel/apparmor_restrict_unprivileged_unconfined") != "1" {
+		return nil
+	}
+	return problem(api.SeverityNotice, findings.KernelLimit,
+		"kernel.apparmor_restrict_unprivileged_unconfined is 1, which may break services of containers, such as systemd-networkd",
+		"if such a service fails, set it to 0 in "+sysctlFile+", and run `sysctl -p "+sysctlFile+"`")
 }
 
 // read returns the trimmed content of a file; "" if it cannot be read.
