@@ -19,7 +19,8 @@ func exportCommand(a *cli.App) *cobra.Command {
 		Use: "export [<remote>:]<image> [<target>]", Short: "Export an image to files",
 		Long: "Export an image to files.\n\n" +
 			"If the target is a directory, the files keep the names they have on the server. Otherwise the target\n" +
-			"is the file name, and the root file system of a split image gets the suffix .root.",
+			"is the file name. A unified image gets its extension, such as .tar.gz. The metadata of a split image\n" +
+			"get none, and its root file system gets the suffix .root.",
 		Example: "  incus image export debian/13 /srv/images\n  incus image export debian/13 debian",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -91,7 +92,7 @@ func exportImage(a *cli.App, size int64, fetch fileFetcher, target string) (err 
 			switch {
 			case part == "rootfs":
 				at += ".root"
-			case extension != "":
+			case part != "metadata" && extension != "":
 				at += "." + extension
 			}
 		}

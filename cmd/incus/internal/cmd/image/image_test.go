@@ -221,7 +221,7 @@ func TestImageExportIsAtomic(t *testing.T) {
 		t.Errorf("in the folder: %s", names())
 	}
 	s.MustRun(t, "", "image", "export", "tiny", filepath.Join(dir, "mine"))
-	if names() != "meta-a.tar.xz mine.root mine.tar.xz root.squashfs" {
+	if names() != "meta-a.tar.xz mine mine.root root.squashfs" {
 		t.Errorf("in the folder: %s", names())
 	}
 }
