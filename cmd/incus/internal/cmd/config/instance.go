@@ -142,7 +142,10 @@ func showInstanceConfig(ctx context.Context, a *cli.App, c *client.Client, name 
 	return table.WriteYAML(a.Stdout, instance.InstancePut)
 }
 
-const instanceHelp = `### Editable fields of the instance in YAML.
+// instanceHelp is a format, whose argument is the name of the instance.
+const instanceHelp = `### name: %s
+###
+### Editable fields of the instance in YAML.
 ### Lines that begin with # are ignored. Do not change the volatile.* keys.
 ###
 ### Example:
@@ -167,5 +170,6 @@ func editInstance(ctx context.Context, a *cli.App, c *client.Client, name string
 	if err != nil {
 		return err
 	}
-	return cli.EditObject(ctx, a, instance.InstancePut, instanceHelp, func(put api.InstancePut) error { return instanceops.Put(ctx, a, c, name, put, etag) })
+	help := fmt.Sprintf(instanceHelp, name)
+	return cli.EditObject(ctx, a, instance.InstancePut, help, func(put api.InstancePut) error { return instanceops.Put(ctx, a, c, name, put, etag) })
 }

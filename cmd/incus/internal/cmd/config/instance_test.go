@@ -117,6 +117,9 @@ func TestInstanceEditRoundTrips(t *testing.T) {
 	s := clitest.WithConfiguredInstance(t)
 	s.System.StdinIsTerminal = true
 	s.System.RunEditor = func(_ context.Context, text []byte) ([]byte, error) {
+		if !strings.Contains(string(text), "name: web1\n") {
+			t.Errorf("the editor does not name the instance:\n%s", text)
+		}
 		return []byte(strings.Replace(string(text), "description: web", "description: shop", 1)), nil
 	}
 	s.MustRun(t, "", "config", "edit", "web1")
