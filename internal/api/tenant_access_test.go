@@ -88,7 +88,7 @@ func hostSettings(dir string) map[string]hostSetting {
 	return map[string]hostSetting{
 		"privileged":   {key: "containers.privilege", settings: config("security.privileged", "true")},
 		"raw.lxc":      {key: "containers.lowlevel", settings: config("raw.lxc", "lxc.cap.drop=")},
-		"raw.idmap":    {key: "containers.lowlevel", settings: config("raw.idmap", "both 0 0")},
+		"raw.idmap":    {key: "containers.lowlevel", settings: config("raw.idmap", "both 1000 0")},
 		"raw.apparmor": {key: "containers.lowlevel", settings: config("raw.apparmor", "mount,")},
 		"raw.seccomp":  {key: "containers.lowlevel", settings: config("raw.seccomp", "2\ndenylist")},
 		"modules":      {key: "containers.lowlevel", settings: config("linux.kernel_modules", "dummy")},

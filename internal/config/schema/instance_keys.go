@@ -107,7 +107,7 @@ var workingInstanceKeys = keys.Table{
 	keys.New("placement.group", name, "", "Spreads the project's instances with this value over members and failure domains"),
 
 	keys.New("raw.apparmor", lines, "", "Rules to add to the container's AppArmor profile"),
-	keys.New("raw.idmap", idMap, "", "Host IDs (first) to map to container IDs (second)"),
+	keys.New("raw.idmap", idMap, "", "Host IDs (first) to map to container IDs (second); the host ID 0 is refused"),
 	keys.New("raw.lxc", lxcLines, "", "Additional LXC configuration"),
 	keys.New("raw.seccomp", lines, "", "Complete seccomp policy in LXC's format; cannot be combined with an allow or deny list"),
 

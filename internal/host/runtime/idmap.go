@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"syscall"
+
+	"incusd/api"
 )
 
 // IDs is the ID map of an unprivileged container. No two ranges overlap.
@@ -20,7 +22,8 @@ type IDRange struct {
 func (ids IDs) check() error {
 	for _, r := range ids {
 		if r.Outside == 0 || r.Size == 0 {
-			return errors.New("an unprivileged container cannot map the host's root IDs")
+			return api.Errorf(api.ConfigInvalid, "An unprivileged container cannot map the host's root IDs").
+				WithHint("remove the line with the host ID 0 from raw.idmap, on the instance or its profile")
 		}
 	}
 	_, user := ids.outside(0)

@@ -207,6 +207,28 @@ func withRawMap(r Range, lines string) (runtime.IDs, error) {
 	return append(all, rest...), err
 }
 
+// CheckChange refuses a change of an expanded configuration that gives the host's root to an unprivileged container.
+func CheckChange(before, after map[string]string) error {
+	if line := rootLine(after); line != "" && line != rootLine(before) {
+		return api.Errorf(api.ConfigInvalid, "Invalid line %q in raw.idmap: an unprivileged container cannot map the host's root IDs", line).
+			WithHint("map another host ID; to give the container's root a host directory, set shift=true on its disk")
+	}
+	return nil
+}
+
+// rootLine returns the first line of raw.idmap with the host ID 0, unless the container is privileged and so has no map.
+func rootLine(config map[string]string) string {
+	if privileged, _ := api.ParseBool(config["security.privileged"]); privileged {
+		return ""
+	}
+	for line := range strings.Lines(config["raw.idmap"]) {
+		if given, err := parseRawLine(strings.Fields(line)); err == nil && given.Outside == 0 {
+			return strings.TrimSpace(line)
+		}
+	}
+	return ""
+}
+
 // parseRawLine parses the fields of a line such as "both 1000-1009 0-9".
 func parseRawLine(fields []string) (runtime.IDRange, error) {
 	invalid := api.Errorf(api.BadRequest, "Invalid ID map line: %s", strings.Join(fields, " "))

@@ -11,6 +11,7 @@ import (
 	"incusd/api"
 	"incusd/internal/config/schema"
 	"incusd/internal/state"
+	"incusd/internal/workload/instances/idmap"
 	"incusd/internal/workload/instances/spec"
 )
 
@@ -28,6 +29,9 @@ func Config(view *state.View, before, after *state.Instance) error {
 	expandedBefore, _ := view.Expand(before)
 	expanded, _ := view.Expand(after)
 	if err := schema.CheckCredentials(expandedBefore, expanded); err != nil {
+		return err
+	}
+	if err := idmap.CheckChange(expandedBefore, expanded); err != nil {
 		return err
 	}
 	if err := view.CheckBackupKeys(before.Config, after.Config, before.ID == ""); err != nil {
