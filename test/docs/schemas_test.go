@@ -36,7 +36,7 @@ func keySections() []section {
 		},
 		{
 			heading: "## Instance and profile",
-			intro: "Set with ´incus config set NAME KEY=VALUE´ or ´incus profile set NAME KEY=VALUE´. Resource limits and kernel modules change\n" +
+			intro: "Set with ´incus config set NAME KEY=VALUE´ or ´incus profile set NAME KEY=VALUE´. Resource limits, credentials and kernel modules change\n" +
 				"while the container runs; most other keys apply from the next start. An instance also has ´image.*´, the\n" +
 				"properties of its image, and ´volatile.*´, which the daemon maintains.",
 			variants: []variant{{keys: tables["instance, profile"], validate: checked(schema.CheckProfile)}},

@@ -151,7 +151,7 @@ var workingInstanceKeys = keys.Table{
 		Labeled("Schedule"),
 	keys.New("snapshots.schedule.stopped", keys.Bool, "false", "Whether the schedule also applies while the instance is stopped"),
 
-	keys.New("systemd.credential.*", keys.String, "", "systemd credential, for services with `LoadCredential=`"),
+	keys.New("systemd.credential.*", keys.String, "", "systemd credential, for services with `LoadCredential=`. Its file in `/dev/.incus-systemd-credentials` changes while the container runs, but systemd finds that directory only if the container has started with a credential"),
 	keys.New("systemd.credential-binary.*", encoded, "", "Binary systemd credential"),
 	keys.New("user.*", keys.String, "", "Free-form user data, readable through the guest API"),
 }

@@ -34,6 +34,31 @@ func TestServicesOfAContainerHaveTheirCredentials(t *testing.T) {
 	}
 }
 
+func TestContainerThatStartedWithoutCredentialsGetsThem(t *testing.T) {
+	for _, privileged := range []bool{false, true} {
+		r, s := newContainer(t)
+		s.Privileged = privileged
+		start(t, r, s)
+		for _, value := range []string{"first", "second"} {
+			s.Credentials = map[string][]byte{value: []byte(value)}
+			must(t, r.Change(soon(t), s, func(string) bool { return true }, Missing{}, nil))
+			stdout, stderr, _ := run(t, r, s, shell("cd "+credentialsPath+" && cat *; grep -c credentials /proc/mounts; echo x > new"))
+			if stdout != value+"1\n" || !strings.Contains(stderr, "Read-only") {
+				t.Errorf("root has %q %q", stdout, stderr)
+			}
+		}
+		if stdout, _, code := run(t, r, s, Command{Args: []string{"cat", credentialsPath + "/second"}, User: 1000}); code == 0 {
+			t.Errorf("another user reads %q", stdout)
+		}
+		s.Credentials = map[string][]byte{"../x": nil}
+		missing := Missing{}
+		if err := r.Change(soon(t), s, func(string) bool { return false }, missing, nil); err != nil || missing[CredentialsPart] == nil {
+			t.Errorf("a path for a name: %v, missing: %v", err, missing)
+		}
+		must(t, r.Kill(soon(t), s.Name))
+	}
+}
+
 func TestContainerSeesItsOwnMemoryIfTheHostHasLxcfs(t *testing.T) {
 	r, s := newContainer(t)
 	r.lxcfs = t.TempDir()

@@ -137,8 +137,8 @@ type live struct {
 
 func (c *live) save() error { return c.running.save(c.runtime) }
 
-// Change applies the limits, network interfaces and mounts of s to a running container. Other differences take effect
-// at the next start.
+// Change applies the limits, network interfaces, mounts and credentials of s to a running container. Other differences
+// take effect at the next start.
 //
 // must selects the mandatory devices; the name of the limits is "". If one of those fails, the whole change is rolled
 // back. Other failed devices are added to missing and keep their previous state, as do those that are in missing
@@ -170,13 +170,27 @@ func (r *Runtime) Change(ctx context.Context, s Spec, must func(device string) b
 		return err
 	}
 	s.Mounts = withDefaultDevices(s.Mounts)
+	former := c.Spec.parts()
 	for {
 		failed, err := c.setParts(ctx, missing.keep(c.Spec.parts(), s.parts()))
-		if err == nil || ctx.Err() != nil || must(failed.device()) || missing[failed.device()] != nil {
+		if err == nil {
+			break
+		}
+		if ctx.Err() != nil || must(failed.device()) || missing[failed.device()] != nil {
 			return err
 		}
 		missing[failed.device()] = err
 	}
+	err = c.setCredentials(ctx, s.Credentials)
+	if err == nil {
+		return nil
+	}
+	if !must(CredentialsPart) {
+		missing[CredentialsPart] = err
+		return nil
+	}
+	_, undone := c.setParts(ctx, former)
+	return errors.Join(err, undone)
 }
 
 // Missing maps the devices that could not be applied to the reason.

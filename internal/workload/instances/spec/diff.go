@@ -12,13 +12,16 @@ import (
 )
 
 // Changed returns a predicate for the devices that differ between two versions of an instance. The device "" stands for
-// the limits, and runtime.ModulesPart for the kernel modules.
+// the limits, runtime.ModulesPart for the kernel modules, and runtime.CredentialsPart for the credentials.
 func Changed(view *state.View, before, next *state.Instance) func(device string) bool {
 	from, had := view.Expand(before)
 	to, has := view.Expand(next)
 	return func(device string) bool {
 		if device == runtime.ModulesPart {
 			return from["linux.kernel_modules"] != to["linux.kernel_modules"]
+		}
+		if device == runtime.CredentialsPart {
+			return !maps.Equal(withPrefix(from, "systemd.credential"), withPrefix(to, "systemd.credential"))
 		}
 		if device != "" {
 			return !maps.Equal(had[device], has[device])
