@@ -96,6 +96,8 @@ type NetworkAllocation struct {
 	// Address is in CIDR notation.
 	Address string `json:"addresses" yaml:"addresses"`
 	UsedBy  string `json:"used_by" yaml:"used_by"`
+	// Network is the name of the network.
+	Network string `json:"network" yaml:"network"`
 	// Type is "network" for the network's own address, or "instance".
 	Type   string `json:"type" yaml:"type"`
 	NAT    bool   `json:"nat" yaml:"nat"`

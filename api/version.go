@@ -61,7 +61,7 @@ var extensions = [][]string{
 		"storage_zfs_use_refquota", "storage_zfs_reserve_space", "storage_zfs_blocksize",
 	},
 	{ // Networks.
-		"network", "network_state", "network_leases", "network_leases_location", "network_allocations", "networks_all_projects",
+		"network", "network_state", "network_leases", "network_leases_location", "network_allocations", "network_allocations_network", "networks_all_projects",
 		"network_type_macvlan", "network_type_sriov", "network_type_physical", "network_counters_errors_dropped",
 		"network_dhcp_expiry", "network_dhcp_gateway", "network_hwaddr", "network_nat_address", "network_bridge_external_create",
 		"network_forward", "network_forward_snat",

@@ -15,6 +15,7 @@ func (s *Server) allocationsGet(c *call, view *raftstore.View, scope projectScop
 	all := []api.NetworkAllocation{}
 	owners := ownersOfAddresses(view)
 	for _, row := range entities.NetworkRows(view, scope.name, scope.all) {
+		first := len(all)
 		nat := func(a netip.Addr) bool {
 			on, _ := api.ParseBool(row.Config[family(a)+".nat"])
 			return on
@@ -55,6 +56,9 @@ func (s *Server) allocationsGet(c *call, view *raftstore.View, scope projectScop
 			all = append(all, api.NetworkAllocation{
 				Address: netip.PrefixFrom(address, address.BitLen()).String(), UsedBy: owner.URL(), Type: "instance", NAT: nat(address), Hwaddr: lease.Hwaddr,
 			})
+		}
+		for n := first; n < len(all); n++ {
+			all[n].Network = row.Name
 		}
 	}
 	return ok(view, all), nil

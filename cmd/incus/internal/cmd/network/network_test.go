@@ -149,6 +149,23 @@ func TestNetworkAllocations(t *testing.T) {
 	s.WantRequests(t, "GET /1.0/network-allocations?all-projects=true&recursion=1")
 }
 
+func TestSummaryOfAllocationsJoinsConsecutiveAddresses(t *testing.T) {
+	s := clitest.Clustered(t)
+	var all []api.NetworkAllocation
+	for _, address := range []string{"10.1.2.10/32", "10.1.2.1/24", "10.1.2.9/32", "10.1.2.9/32", "10.1.2.8/32", "10.1.2.20/32", "192.0.2.1/32", "fd00::1/64"} {
+		all = append(all, api.NetworkAllocation{Network: "br0", Address: address})
+	}
+	s.Reply("GET /1.0/network-allocations", append(all, api.NetworkAllocation{Network: "br1", Address: "10.1.2.11/32"}))
+	want := "br0,10.1.2.0/24,\"10.1.2.8-10.1.2.10, 10.1.2.20\"\nbr0,fd00::/64,\nbr0,,192.0.2.1\nbr1,,10.1.2.11\n"
+	if diff := cmp.Diff(want, s.MustRun(t, "", "network", "list-allocations", "--summary", "-f", "csv")); diff != "" {
+		t.Error(diff)
+	}
+	s.Reply("GET /1.0/network-allocations", []api.NetworkAllocation{{Address: "10.1.2.1/24"}})
+	if s.Run("", "network", "list-allocations", "--summary") || !strings.Contains(s.Stderr.String(), "does not name the networks") {
+		t.Errorf("an older server: %s", &s.Stderr)
+	}
+}
+
 func TestUnmanagedInterfacesAreReadOnly(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/networks/eth0", api.Network{Name: "eth0", Type: "physical"})
