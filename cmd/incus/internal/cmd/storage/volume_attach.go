@@ -2,6 +2,8 @@ package storage
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -14,7 +16,8 @@ import (
 
 func volumeAttachCommand(a *cli.App, o *device.Owner) *cobra.Command {
 	example := "  incus storage volume " + o.Verb("attach") + " local backups " + o.ExampleName
-	return &cobra.Command{
+	var create bool
+	cmd := &cobra.Command{
 		Use:   o.Verb("attach") + " [<remote>:]<pool> <volume> <" + o.Noun + "> [<device>] [<path>]",
 		Short: "Attach a storage volume to " + o.WithArticle,
 		Long: "Attach a storage volume to " + o.WithArticle + ".\n\nThe device is named <device>, or after the volume by default.\n" +
@@ -28,7 +31,10 @@ func volumeAttachCommand(a *cli.App, o *device.Owner) *cobra.Command {
 				return err
 			}
 			volume, err := findVolume(cmd.Context(), c, pool, volumeName(args[1]))
-			if err != nil {
+			isNew := create && errors.Is(err, api.NotFound)
+			if isNew {
+				volume = &api.StorageVolume{Name: volumeName(args[1])}
+			} else if err != nil {
 				return err
 			}
 			device, path := deviceAndPath(volume, args[3:])
@@ -39,9 +45,44 @@ func volumeAttachCommand(a *cli.App, o *device.Owner) *cobra.Command {
 			case volume.ContentType != api.VolumeBlock:
 				return api.Errorf(api.BadRequest, "Custom filesystem volumes require a path to be defined").WithHint("usage: %s", cmd.UseLine())
 			}
+			if isNew {
+				return attachNew(cmd.Context(), c, o, args[2], device, disk)
+			}
 			return o.Attach(cmd.Context(), c, args[2], device, disk)
 		},
 	}
+	if o.Noun == "instance" {
+		cmd.Flags().BoolVar(&create, "create", false, "Create the volume on the instance's member, unless the pool has one of that name")
+	}
+	return cmd
+}
+
+// attachNew creates the volume of a disk on the member of an instance, and attaches it. If that fails, it deletes the volume again.
+func attachNew(ctx context.Context, c *client.Client, o *device.Owner, name, device string, disk api.ConfigMap) error {
+	instance, _, err := c.Instance(ctx, name)
+	if err != nil {
+		return err
+	}
+	home, pool, volume := onMember(c, instance.Location), disk["pool"], disk["source"]
+	if err := home.CreateStorageVolume(ctx, pool, api.StorageVolumesPost{Name: volume, Type: api.VolumeCustom}); err != nil {
+		return err
+	}
+	err = o.Attach(ctx, c, name, device, disk)
+	if err == nil || errors.Is(err, api.OutcomeUnknown) || ctx.Err() != nil {
+		return err
+	}
+	if left := home.DeleteStorageVolume(ctx, pool, volume); left != nil {
+		return fmt.Errorf("%w; the new volume %q remains: %v", err, volume, left)
+	}
+	return err
+}
+
+// onMember returns a client for the location of an object, which is "none" on a standalone server.
+func onMember(c *client.Client, location string) *client.Client {
+	if location == "none" {
+		return c
+	}
+	return c.WithTarget(location)
 }
 
 // deviceAndPath parses the optional device and path arguments of attach. A single argument is the path, or the device

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,7 +28,7 @@ func volumeSnapshotCommand(a *cli.App) *cobra.Command {
 // A volumeRef is a volume, with a client for its member and type.
 type volumeRef struct {
 	*client.Client
-	pool, name string
+	pool, kind, name string
 }
 
 // snapshotCommand returns a command that takes a pool, a volume and between minArgs and maxArgs further arguments.
@@ -48,8 +49,8 @@ func snapshotCommand(a *cli.App, verb, rest, short, example string, minArgs, max
 			if err != nil {
 				return err
 			}
-			c, name := withVolumeType(c, args[1])
-			return run(cmd.Context(), volumeRef{c, pool, name}, args[2:])
+			kind, name := splitVolumeType(args[1])
+			return run(cmd.Context(), volumeRef{c.WithVolumeType(kind), pool, kind, name}, args[2:])
 		},
 	}
 	a.AddTargetFlag(cmd, &target)
@@ -139,22 +140,68 @@ func formatExpiry(a *cli.App, t *time.Time) string {
 	return a.FormatTime(*t)
 }
 
+// A listedSnapshot is a snapshot with the project and the member of its volume, which only --all-projects sets.
+type listedSnapshot struct {
+	api.StorageVolumeSnapshot `yaml:",inline"`
+	Project                   string `json:"project,omitempty" yaml:"project,omitempty"`
+	Location                  string `json:"location,omitempty" yaml:"location,omitempty"`
+}
+
 func snapshotListCommand(a *cli.App) *cobra.Command {
 	var flags listing.Flags
-	columns := []listing.Column[api.StorageVolumeSnapshot]{
-		{Key: 'n', Title: "NAME", Cell: func(s api.StorageVolumeSnapshot) string { return path.Base(s.Name) }},
-		{Key: 'd', Title: "DESCRIPTION", Cell: func(s api.StorageVolumeSnapshot) string { return s.Description }},
-		{Key: 'T', Title: "TAKEN AT", Cell: func(s api.StorageVolumeSnapshot) string { return a.FormatTime(s.CreatedAt) }},
-		{Key: 'E', Title: "EXPIRES AT", Cell: func(s api.StorageVolumeSnapshot) string { return formatExpiry(a, s.ExpiresAt) }},
+	columns := []listing.Column[listedSnapshot]{
+		{Key: 'n', Title: "NAME", Cell: func(s listedSnapshot) string { return path.Base(s.Name) }},
+		{Key: 'd', Title: "DESCRIPTION", Cell: func(s listedSnapshot) string { return s.Description }},
+		{Key: 'T', Title: "TAKEN AT", Cell: func(s listedSnapshot) string { return a.FormatTime(s.CreatedAt) }},
+		{Key: 'E', Title: "EXPIRES AT", Cell: func(s listedSnapshot) string { return formatExpiry(a, s.ExpiresAt) }},
+		{Key: 'e', Title: "PROJECT", Cell: func(s listedSnapshot) string { return s.Project }},
+		{Key: 'L', Title: "LOCATION", Cell: func(s listedSnapshot) string { return s.Location }},
 	}
 	cmd := snapshotCommand(a, "list", "", "List the snapshots of a custom volume", "", 0, 0, func(ctx context.Context, v volumeRef, _ []string) error {
-		return listing.Show(a, flags, columns, func() ([]api.StorageVolumeSnapshot, error) {
-			return v.StorageVolumeSnapshots(ctx, v.pool, v.name)
+		return listing.Show(a, flags.WithProject(flags.Command), columns, func() ([]listedSnapshot, error) {
+			if flags.AllProjects {
+				return v.snapshotsOfAllProjects(ctx, a)
+			}
+			return v.appendSnapshots(ctx, []listedSnapshot{}, "", "")
 		})
 	})
-	cmd.Aliases, cmd.Long = []string{"ls"}, cmd.Short+".\n\n"+listing.ColumnHelp(columns)
+	cmd.Aliases = []string{"ls"}
+	cmd.Long = cmd.Short + ".\n\n--all-projects lists those of every volume of that name, and fills the columns e and L.\n\n" + listing.ColumnHelp(columns)
 	flags.Register(cmd, "nTE")
+	flags.RegisterAllProjects(cmd)
 	return cmd
+}
+
+func (v volumeRef) appendSnapshots(ctx context.Context, all []listedSnapshot, project, location string) ([]listedSnapshot, error) {
+	snapshots, err := v.StorageVolumeSnapshots(ctx, v.pool, v.name)
+	for _, snapshot := range snapshots {
+		all = append(all, listedSnapshot{snapshot, project, location})
+	}
+	return all, err
+}
+
+// snapshotsOfAllProjects lists the snapshots of all volumes with the type and the name of v.
+func (v volumeRef) snapshotsOfAllProjects(ctx context.Context, a *cli.App) ([]listedSnapshot, error) {
+	volumes, err := v.AllStorageVolumes(ctx, v.pool, true)
+	if err != nil {
+		return nil, err
+	}
+	volumes = slices.DeleteFunc(volumes, func(other api.StorageVolume) bool { return other.Type != v.kind || other.Name != v.name })
+	if len(volumes) == 0 {
+		return nil, api.Errorf(api.NotFound, "Storage pool volume not found").WithHint("see incus storage volume list %s --all-projects", v.pool)
+	}
+	all := []listedSnapshot{}
+	for _, volume := range volumes {
+		one := v
+		one.Client = onMember(v.WithProject(volume.Project), volume.Location)
+		all, err = one.appendSnapshots(ctx, all, volume.Project, volume.Location)
+		if errors.Is(err, api.NotAuthorized) { // a restricted client also sees the volumes that its projects share
+			a.Warnf("omitting the volume of project %q; list its snapshots through a project that shares it", volume.Project)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
 }
 
 func snapshotShowCommand(a *cli.App) *cobra.Command {
@@ -234,7 +281,7 @@ func withSnapshotArg(a *cli.App, cmd *cobra.Command, run func(volumeRef, context
 		if err != nil {
 			return err
 		}
-		return run(volumeRef{c.WithVolumeType(kind), pool, volume}, cmd.Context(), a, snapshot)
+		return run(volumeRef{c.WithVolumeType(kind), pool, kind, volume}, cmd.Context(), a, snapshot)
 	}
 	return cmd
 }
