@@ -42,6 +42,36 @@ func TestConformanceRestoreKeepsNewerSnapshotsAndTheSize(t *testing.T) {
 	})
 }
 
+func TestConformanceEmptyReplacementKeepsTheSizeAndSurvivesACrash(t *testing.T) {
+	withAllPools(t, func(t *testing.T, m *Manager, p Pool) {
+		ctx, v := t.Context(), sized(kinds()["custom"]("my-data"), "80MiB")
+		must(t, m.CreateVolume(ctx, p, v, richTree))
+		full, emptied := describe(t, m, p, v), v
+		emptied.Replace = true
+		for renames := range 2 {
+			if err := dyingAfter(m, p, renames).CreateVolume(ctx, p, emptied, nil); !errors.Is(err, errKilled) {
+				t.Fatal(err)
+			}
+			requireContent(t, m, p, v, full)
+		}
+		must(t, m.CreateVolume(ctx, p, emptied, nil))
+		path, err := m.MountVolume(ctx, p, v)
+		must(t, err)
+		entries, err := os.ReadDir(path)
+		must(t, err)
+		for _, entry := range entries {
+			if entry.Name() != "lost+found" {
+				t.Errorf("%s is left", entry.Name())
+			}
+		}
+		if p.Driver != "dir" {
+			usage(t, m, p, v, 0, 80<<20, 80<<20)
+		}
+		must(t, deleteAll(m, p))
+		requireEmptyPool(t, m, p)
+	})
+}
+
 // A dyingDriver imitates a crash: after some changes, no further one takes place.
 type dyingDriver struct {
 	driver

@@ -70,7 +70,7 @@ type Volume struct {
 	EnforceSize bool
 	// FillLimit applies the size while CreateVolume fills the volume. A pool may otherwise apply it only afterwards.
 	FillLimit FillLimit
-	// Replace makes the calls that create a custom volume with content replace that of the existing one, with the
+	// Replace makes the calls that create a custom volume replace the content of the existing one, with the
 	// guarantees of RestoreVolume.
 	Replace bool
 	// Supersedes is the ID of the container volume that a clone is about to replace, if any. A pool that ReusesFiles then

@@ -43,6 +43,9 @@ func (m *Manager) CreateVolume(ctx context.Context, p Pool, v Volume, fill Fille
 		}
 	}
 	return m.withVolume(ctx, p, v, func(d driver) error {
+		if fill == nil && v.Replace {
+			return m.createGuarded(ctx, d, p, v, func(ctx context.Context, staging Volume) error { return d.CreateVolume(ctx, p, staging, nil) })
+		}
 		if fill == nil {
 			return m.guarded(ctx, p, func(ctx context.Context) error { return m.createEmpty(ctx, d, p, v) })
 		}
