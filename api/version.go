@@ -54,7 +54,7 @@ var extensions = [][]string{
 		"storage", "storage_api_volume_rename", "storage_volumes_all_projects", "storage_volumes_created_at", "storage_volume_api_filtering",
 		"storage_volume_state", "storage_volume_state_total", "storage_volume_full", "storage_api_volume_snapshots", "storage_unmapped", "storage_initial_owner",
 		"storage_api_local_volume_handling", "storage_api_project", "cluster_internal_custom_volume_copy", "custom_volume_refresh",
-		"custom_volume_snapshot_expiry", "volume_snapshot_scheduling", "custom_volume_sftp", "file_storage_volume",
+		"custom_volume_snapshot_expiry", "volume_snapshot_scheduling", "custom_volume_sftp", "file_storage_volume", "storage_volumes_rebuild",
 		"custom_block_volumes", "storage_volatile_initial_source", "storage_pool_source_wipe", "storage_pool_loop_resize",
 		"storage_btrfs_mount_options", "storage_block_filesystem_btrfs", "storage_lvm_mount_options", "storage_lvm_lv_resizing",
 		"storage_lvm_stripes", "storage_lvm_metadatasize", "storage_lvm_thinpool_metadata_size",

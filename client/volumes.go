@@ -80,3 +80,8 @@ func (c *Client) RestoreStorageVolume(ctx context.Context, pool, volume, snapsho
 	_, err := c.query(ctx, 0, http.MethodPut, c.path(nil, c.volumePath(pool, volume)...), map[string]string{"restore": snapshot}, "")
 	return err
 }
+
+// RebuildStorageVolume starts emptying a custom volume, which keeps its configuration.
+func (c *Client) RebuildStorageVolume(ctx context.Context, pool, volume string) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, struct{}{}, "", c.volumePath(pool, volume, "rebuild")...)
+}

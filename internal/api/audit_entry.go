@@ -44,6 +44,7 @@ var actions = map[string]string{
 	"GET /1.0/instances/{name}/logs/exec-output/{file}": "read-log",
 	"GET /1.0/images/{fingerprint}/export":              "export",
 	"GET " + pathVolume + "/sftp":                       "access-files",
+	"POST " + pathVolume + "/rebuild":                   "rebuild",
 	"GET " + pathVolume + "/files":                      "read-file",
 	"POST " + pathVolume + "/files":                     "write-file",
 	"DELETE " + pathVolume + "/files":                   "delete-file",

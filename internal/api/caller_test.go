@@ -251,6 +251,7 @@ var mayCall = map[string]Callers{
 	"POST /1.0/instances/{name}/snapshots/{snapshot}":                               trusted,
 	"DELETE /1.0/instances/{name}/snapshots/{snapshot}":                             trusted,
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp":                    trusted,
+	"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild":                trusted,
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                   trusted,
 	"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                  trusted,
 	"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                trusted,

@@ -182,6 +182,7 @@ func uses(t *testing.T) map[string]useOf {
 
 		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":              {volume + "/files?path=FILE", `text`, false},
 		"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":            {volume + "/files?path=FILE", ``, false},
+		"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild":            {"/1.0/storage-pools/local/volumes/custom/plain/rebuild", `{}`, false},
 		"POST /1.0/instances/{name}/backups":                                        {"/1.0/instances/c2/backups", `{"name":"n"}`, false},
 		"POST /1.0/instances/{name}/backups/{backup}":                               {"/1.0/instances/c2/backups/b", `{"name":"n"}`, false},
 		"DELETE /1.0/instances/{name}/backups/{backup}":                             {"/1.0/instances/c2/backups/b", "", false},
@@ -336,6 +337,9 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 			}
 			if name == "POST /1.0/instances/{name}/update" || name == "POST /1.0/instances/{name}/persist" {
 				b.mustPropose(state.KindInstancePower, state.InstancePower{ID: "id-c1", Config: map[string]string{api.ApplicationKey: "true"}})
+			}
+			if name == "POST "+pathVolume+"/rebuild" { // the volume v has a snapshot
+				b.send("POST", "/1.0/storage-pools/local/volumes/custom", `{"name":"plain"}`, http.StatusOK)
 			}
 			former := b.trustClient(false)
 			b.lag()

@@ -114,6 +114,7 @@ var ofProjects = map[string]string{
 	"POST /1.0/instances/{name}/snapshots/{snapshot}":                               "own",
 	"DELETE /1.0/instances/{name}/snapshots/{snapshot}":                             "own",
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp":                    "view",
+	"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild":                "change",
 	"GET /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                   "view",
 	"POST /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                  "change",
 	"DELETE /1.0/storage-pools/{name}/volumes/{type}/{volume}/files":                "change",

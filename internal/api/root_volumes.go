@@ -138,6 +138,8 @@ func errRootVolume(c *call) error {
 	switch {
 	case below == "files" || below == "sftp":
 		what, command = "accessed", "incus file pull %s/PATH TARGET"
+	case below == "rebuild":
+		what, command = "rebuilt", "incus rebuild IMAGE %s"
 	case below == "backups":
 		what, command = "exported", "incus export %s"
 	case below == "snapshots" && strings.HasSuffix(c.URL.Path, "/snapshots"):

@@ -173,6 +173,7 @@ func routeTable() []Route {
 		{"PATCH", pathVolume, trusted, provisioning, (*Server).volumePut},
 		{"POST", pathVolume, trusted, provisioning, orSendVolume((*Server).volumePost)},
 		{"DELETE", pathVolume, trusted, provisioning, (*Server).volumeDelete},
+		{"POST", pathVolume + "/rebuild", trusted, anyMember, confirmed(forwardToHome((*Server).volumeRebuild))},
 		{"GET", pathVolume + "/state", trusted, anyMember, orRoot((*Server).volumeStateGet, onRootVolume((*Server).rootVolumeStateGet))},
 		{"GET", pathVolume + "/sftp", trusted, longRunning, volumeFiles((*Server).sftpGet)},
 		{"GET", pathVolume + "/files", trusted, longRunning, volumeFiles((*Server).fileGet)},

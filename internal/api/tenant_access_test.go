@@ -259,6 +259,7 @@ func TestRestrictedClientCannotWriteToTheVolumeOfAPrivilegedContainer(t *testing
 	s.want(refusal, "PATCH", "/1.0/instances/plain", "{"+disk(false)+"}")
 	s.want(refusal, "POST", volume+"/files", "text")
 	s.want(refusal, "GET", volume+"/sftp", "")
+	s.want(refusal, "POST", volume+"/rebuild", "{}")
 	s.want(refusal, "PUT", volume, `{"restore":"s"}`)
 	s.want(refusal, "POST", shopVolumes, `{"name":"data","type":"custom","source":{"type":"copy","name":"own","refresh":true}}`)
 	s.want("", "PATCH", "/1.0/instances/early", "{"+disk(true)+"}")

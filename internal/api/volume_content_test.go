@@ -20,6 +20,7 @@ func TestTenantHasNoAccessToTheContentOfOtherProjectsVolumes(t *testing.T) {
 		{method: "GET", path: "/secret/sftp?project=sharing"},
 		{method: "GET", path: "/secret/files?project=sharing&path=/"},
 		{method: "POST", path: "/secret/snapshots?project=sharing", body: `{}`},
+		{method: "POST", path: "/secret/rebuild?project=sharing", body: `{}`},
 		{method: "PUT", path: "/secret?project=sharing", body: `{"restore":"snap0"}`},
 	} {
 		r.path, r.cert = volumes+r.path, tenant

@@ -1,6 +1,8 @@
 package replicas_test
 
 import (
+	"errors"
+	"os"
 	"testing"
 	"time"
 
@@ -39,6 +41,27 @@ func TestRestoreWithVolumesIsReplicatedAndWorksAfterAMove(t *testing.T) {
 		fixture.Must(t, c.Move(m1, "m1", api.InstancePost{}))
 		fixture.Must(t, c.restoreWithVolumes())
 		c.requireData("c1", "first")
+	})
+}
+
+func TestRebuiltVolumeIsReplicated(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newReplicaCluster(t)
+		m1, m2 := c.Servers()[0], c.Servers()[1]
+		const volume = fixture.CustomVolumes + "/data"
+		fixture.Must(t, m1.Run(c.Context(), "DELETE", volume+"/snapshots/snap0", nil))
+		fixture.Must(t, m1.Run(c.Context(), "PUT", "/1.0/instances/c1/state", api.InstanceStatePut{Action: "stop"}))
+		c.mustSync()
+		fixture.Must(t, m1.Run(c.Context(), "POST", volume+"/rebuild", nil))
+		c.mustSync()
+		c.crash(m2)
+		fixture.Must(t, c.post(m1, api.ReplicaTakeOver))
+		files := c.files("c1")
+		root, _ := os.ReadFile(files[0])
+		if _, err := os.Stat(files[1]); string(root) != "first" || !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the root has %q, and the volume's file: %v", root, err)
+		}
+		m2.MustStart()
 	})
 }
 

@@ -20,6 +20,11 @@ func (s *Service) LocalVolume(row *state.Entity) (storage.Pool, storage.Volume, 
 	return pool, volumeFrom(record), err
 }
 
+// CheckUnneeded fails with api.InUse if a setting of this server names one of its volumes.
+func (s *Service) CheckUnneeded(row *state.Entity) error {
+	return s.machine.checkUnneeded(localstore.Resource{Kind: row.Kind, Project: row.Project, Pool: row.Pool, Name: row.Name})
+}
+
 // lockVolume locks an entity that is a volume against its other users.
 func (m *Machine) lockVolume(ctx context.Context, n localstore.Resource, mode lock.Mode, purpose string) (unlock func(), err error) {
 	if n.Kind != state.EntityVolume {

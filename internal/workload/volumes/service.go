@@ -24,6 +24,7 @@ import (
 type Storage interface {
 	NeedsFreeze(p storage.Pool, v storage.Volume) bool
 	MountVolume(ctx context.Context, p storage.Pool, v storage.Volume) (path string, err error)
+	CreateVolume(ctx context.Context, p storage.Pool, v storage.Volume, fill storage.Filler) error
 	CloneVolume(ctx context.Context, p storage.Pool, from, to storage.Volume) error
 	Capture(ctx context.Context, sources []storage.CaptureSource, freeze storage.Freezer) ([]storage.Captured, func(), error)
 	CreateSnapshots(ctx context.Context, sources []storage.CaptureSource, ids []string, freeze storage.Freezer) error

@@ -71,7 +71,7 @@ func volumeCommand(a *cli.App) *cobra.Command {
 		withKeyArgs(a, (*volumeResource).UnsetCommand, (*snapshotResource).UnsetCommand),
 		withSnapshotArg(a, withPoolArg(a, (*volumeResource).EditCommand), volumeRef.editSnapshot), withPoolArg(a, volumeDeleteCommand),
 		withPoolArg(a, volumeRenameCommand), volumeMoveCommand(a), volumeCopyCommand(a), volumeSnapshotCommand(a), file.NewVolumeCommand(a),
-		volumeExportCommand(a), volumeImportCommand(a))
+		volumeExportCommand(a), volumeImportCommand(a), volumeRebuildCommand(a))
 }
 
 // withPoolArg adapts a generic resource command to take the pool before the volume name.
@@ -181,6 +181,29 @@ func volumeCreateCommand(a *cli.App) *cobra.Command {
 	volumeType(a, nil).AddDescriptionFlag(cmd, &description)
 	cmd.Flags().StringVarP(&kind, "type", "t", api.VolumeFilesystem, "Content `TYPE`: filesystem or block")
 	cli.MustCompleteFlag(cmd, "type", cobra.FixedCompletions([]string{api.VolumeFilesystem, api.VolumeBlock}, cobra.ShellCompDirectiveNoFileComp))
+	a.AddTargetFlag(cmd, &target)
+	return cmd
+}
+
+func volumeRebuildCommand(a *cli.App) *cobra.Command {
+	var target string
+	cmd := &cobra.Command{
+		Use: "rebuild [<remote>:]<pool> <volume>", Short: "Delete the content of a custom storage volume",
+		Long: "Delete the content of a custom storage volume. It keeps its configuration, and stays attached.\n\n" +
+			"The volume must have no snapshots, and no running instance may use it. Its replicas become empty with\n" +
+			"their next round. After a failure or a crash, the volume is either unchanged or empty.",
+		Example: "  incus storage volume rebuild local cache",
+		Args:    cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, pool, err := a.ConnectTarget(cmd.Context(), args[0], target)
+			if err != nil {
+				return err
+			}
+			c, name := withVolumeType(c, args[1])
+			op, err := c.RebuildStorageVolume(cmd.Context(), pool, name)
+			return a.ReportSuccess(a.Await(cmd.Context(), c, op, err), "Storage volume %s rebuilt", name)
+		},
+	}
 	a.AddTargetFlag(cmd, &target)
 	return cmd
 }

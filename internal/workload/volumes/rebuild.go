@@ -1,0 +1,38 @@
+package volumes
+
+import (
+	"context"
+
+	"incusd/api"
+	"incusd/internal/state"
+)
+
+// CheckRebuild refuses at once what Rebuild would.
+func (s *Service) CheckRebuild(view *state.View, volume *state.Entity, by *api.EventRequestor) error {
+	if err := view.Tenant(by).PermitVolume(volume.ID); err != nil {
+		return err
+	}
+	if err := s.cfg.Entities.CheckUnneeded(volume); err != nil {
+		return err
+	}
+	if len(view.Snapshots(volume.ID)) > 0 {
+		return api.Errorf(api.InUse, "Cannot rebuild custom volume with snapshots").
+			WithHint("delete them first; see incus storage volume snapshot list %s %s%s", volume.Pool, volume.Name, api.ProjectFlag(volume.Project))
+	}
+	return s.CheckIdle(view, volume, "rebuild")
+}
+
+// Rebuild replaces the content of a volume with that of a new, empty one, with the guarantees of Restore. The volume keeps its ID
+// and its configuration.
+func (s *Service) Rebuild(ctx context.Context, id string, by *api.EventRequestor) error {
+	h, err := s.openExclusive(ctx, id, "rebuild")
+	if err != nil {
+		return err
+	}
+	defer h.Close()
+	if err := s.CheckRebuild(h.View, h.Row, by); err != nil {
+		return err
+	}
+	h.Volume.Replace = true
+	return s.cfg.Storage.CreateVolume(ctx, h.Pool, h.Volume, nil)
+}
