@@ -250,3 +250,10 @@ type InstanceExecControl struct {
 	Args    map[string]string `json:"args" yaml:"args"`
 	Signal  int               `json:"signal" yaml:"signal"`
 }
+
+// InstancePortForwardPost asks for a TCP connection from inside an instance.
+type InstancePortForwardPost struct {
+	// Address is an IP address as the instance sees it. The default is 127.0.0.1.
+	Address string `json:"address" yaml:"address"`
+	Port    int    `json:"port" yaml:"port"`
+}

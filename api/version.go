@@ -80,7 +80,7 @@ var extensions = [][]string{
 		"instance_pool_move", "instance_project_move", "instance_move_config", "instance_refresh_migration", "storage_volume_project_move",
 		"cluster_migration_inconsistent_copy",
 		"cluster_internal_copy", "container_copy_project", "container_incremental_copy", "container_only_migration", "instance_allow_inconsistent_copy",
-		"instance_bulk_state_change", "instance_access", "console", "console_force", "console_vga_type", "container_edit_metadata",
+		"instance_bulk_state_change", "instance_access", "instance_port_forward", "console", "console_force", "console_vga_type", "container_edit_metadata",
 		"container_last_used_at", "container_cpu_time", "instance_state_cpu_time", "instance_state_started_at", "instances_state_total", "instance_ready_state",
 	},
 	{ // Instance snapshots.

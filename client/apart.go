@@ -104,6 +104,9 @@ type remoteConn struct {
 	address string
 }
 
+// CloseWrite serves the connections of DialInstance.
+func (c *remoteConn) CloseWrite() error { return closeWrite(c.Conn) }
+
 // apart returns why the server that has answered takes no part in the cluster; nil if it does. It reads the body of such an
 // answer, and replaces it so that it can be read again.
 func apart(resp *http.Response) error {

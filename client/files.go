@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 
@@ -20,17 +21,22 @@ func (c *Client) sftp(ctx context.Context, name, path string) (io.ReadWriteClose
 	if err != nil {
 		return nil, err
 	}
+	return c.upgrade(ctx, req, "sftp", "open the files of "+name)
+}
+
+// upgrade sends a request that switches its connection to a protocol, and closes that when ctx ends. act names the request in errors.
+func (c *Client) upgrade(ctx context.Context, req *http.Request, protocol, act string) (io.ReadWriteCloser, error) {
 	// Only the handshake has a time limit.
 	dialCtx, cancel := context.WithTimeoutCause(ctx, c.opts.Timeout, &silentError{c.opts.Timeout})
 	defer cancel()
 	req.Header.Set("Connection", "Upgrade")
-	req.Header.Set("Upgrade", "sftp")
+	req.Header.Set("Upgrade", protocol)
 	resp, err := c.http.Transport.RoundTrip(req.WithContext(dialCtx))
 	if err != nil {
 		return nil, c.noAnswer(dialCtx, false, err)
 	}
 	if conn, ok := resp.Body.(io.ReadWriteCloser); ok && resp.StatusCode == http.StatusSwitchingProtocols {
-		return &fileStream{conn, context.AfterFunc(ctx, func() { conn.Close() })}, nil
+		return &upgradedConn{conn, context.AfterFunc(ctx, func() { conn.Close() })}, nil
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxObject))
@@ -40,15 +46,25 @@ func (c *Client) sftp(ctx context.Context, name, path string) (io.ReadWriteClose
 	if _, err := parseReply(resp, data); err != nil {
 		return nil, err
 	}
-	return nil, api.Errorf(reasonOf(resp.StatusCode), "open the files of %s: %s", name, resp.Status).WithCode(resp.StatusCode)
+	return nil, api.Errorf(reasonOf(resp.StatusCode), "%s: %s", act, resp.Status).WithCode(resp.StatusCode)
 }
 
-type fileStream struct {
+type upgradedConn struct {
 	io.ReadWriteCloser
 	forget func() bool
 }
 
-func (s *fileStream) Close() error {
+func (s *upgradedConn) Close() error {
 	s.forget()
 	return s.ReadWriteCloser.Close()
+}
+
+func (s *upgradedConn) CloseWrite() error { return closeWrite(s.ReadWriteCloser) }
+
+// closeWrite ends the sending direction of a connection.
+func closeWrite(conn io.Writer) error {
+	if half, ok := conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
 }

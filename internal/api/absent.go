@@ -46,8 +46,6 @@ var absentCalls = []struct {
 }{
 	{"GET", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, forMachines, throughVolumeFiles},
 	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/nbd", inVolume, forMachines, throughVolumeFiles},
-	{"POST", "/1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild", inVolume, "Rebuilding a storage volume is not supported", "delete the volume and create it again"},
-	{"POST", "/1.0/instances/{name}/port-forward", inInstance, "Port forwarding to instances is not supported", "connect to the instance's address from its host; incus list shows the address"},
 	{"GET", "/1.0/instances/{name}/nbd", inInstance, forMachines, throughFiles},
 	{"POST", "/1.0/instances/{name}/bitmaps", inInstance, forMachines, throughFiles},
 	{"GET", "/1.0/instances/{name}/nvram", inInstance, "NVRAM operations are only supported for virtual machines", "containers have no NVRAM"},

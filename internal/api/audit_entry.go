@@ -33,6 +33,7 @@ var actions = map[string]string{
 	"POST /1.0/instances/{name}/exec":                   "exec",
 	"POST /1.0/instances/{name}/console":                "console",
 	"POST /1.0/instances/{name}/signal":                 "signal",
+	"POST /1.0/instances/{name}/port-forward":           "port-forward",
 	"GET /1.0/instances/{name}/sftp":                    "access-files",
 	"POST /1.0/instances/{name}/files":                  "write-file",
 	"DELETE /1.0/instances/{name}/files":                "delete-file",
@@ -236,6 +237,9 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			program, _, _ := strings.Cut(body.Command[0], " ") // arguments may be secrets
 			e.Detail = strings.Clone(program)                  // and must not stay in memory with it
 		}
+	case "/1.0/instances/{name}/port-forward":
+		post := peekBody[api.InstancePortForwardPost](c)
+		e.Detail = fmt.Sprintf("%.45s port %d", cmp.Or(post.Address, "127.0.0.1"), post.Port)
 	case pathRepository + "/state":
 		e.Detail = body.Action
 	case pathOffsiteBackups:

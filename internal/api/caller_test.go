@@ -236,6 +236,7 @@ var mayCall = map[string]Callers{
 	"POST /1.0/instances/{name}/console":                                            trusted,
 	"DELETE /1.0/instances/{name}/console":                                          trusted,
 	"POST /1.0/instances/{name}/signal":                                             trusted,
+	"POST /1.0/instances/{name}/port-forward":                                       trusted,
 	"GET /1.0/instances/{name}/sftp":                                                trusted,
 	"GET /1.0/instances/{name}/files":                                               trusted,
 	"POST /1.0/instances/{name}/files":                                              trusted,

@@ -56,6 +56,8 @@ var guarded = map[string][]string{
 	"file_delete_force":                 {"DELETE /1.0/instances/{}/files"},
 	"console":                           {"GET /1.0/instances/{}/console", "POST /1.0/instances/{}/console", "DELETE /1.0/instances/{}/console", "GET /1.0/operations/{}/websocket"},
 	"instance_signal":                   {"POST /1.0/instances/{}/signal"},
+	"instance_port_forward":             {"POST /1.0/instances/{}/port-forward"},
+	"storage_volumes_rebuild":           {"POST /1.0/storage-pools/{}/volumes/{}/{}/rebuild"},
 	"container_exec_recording":          {"POST /1.0/instances/{}/exec", "GET /1.0/instances/{}/logs/exec-output", "GET /1.0/instances/{}/logs/exec-output/{}"},
 	"container_edit_metadata":           {"GET /1.0/instances/{}/metadata", "PUT /1.0/instances/{}/metadata", "GET /1.0/instances/{}/metadata/templates", "POST /1.0/instances/{}/metadata/templates", "DELETE /1.0/instances/{}/metadata/templates"},
 	"instance_bulk_state_change":        {"PUT /1.0/instances"},

@@ -144,6 +144,7 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /1.0/instances/{name}/console":                       {"/1.0/instances/c2/console", `{}`, false},
 		"DELETE /1.0/instances/{name}/console":                     {"/1.0/instances/c2/console", "", false},
 		"POST /1.0/instances/{name}/signal":                        {"/1.0/instances/c2/signal", `{"signal":"HUP"}`, false},
+		"POST /1.0/instances/{name}/port-forward":                  {"/1.0/instances/c2/port-forward", `{"port":80}`, false},
 		"DELETE /1.0/instances/{name}/logs/exec-output/{file}":     {"/1.0/instances/c2/logs/exec-output/exec_1.stdout", "", false},
 		"PUT /1.0/instances/{name}/metadata":                       {"/1.0/instances/c2/metadata", `{}`, false},
 		"PATCH /1.0/instances/{name}/metadata":                     {"/1.0/instances/c2/metadata", `{}`, false},
@@ -352,7 +353,10 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 			}
 			b.lagAt(nil)
 			req.cert = nil
-			if w := b.do(req); w.Code >= 400 {
+			if strings.HasSuffix(name, "/port-forward") { // a recorded response cannot switch protocols
+				b.machine.SetListening("id-c2", true)
+				b.forwardPort(b.trustClient(false), req.path, http.StatusSwitchingProtocols)
+			} else if w := b.do(req); w.Code >= 400 {
 				t.Errorf("nobody can do it: %d %s", w.Code, w.Body)
 			}
 		})

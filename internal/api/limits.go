@@ -49,6 +49,7 @@ type limits struct {
 	bodies, trustedBodies          *allowance.Limiter
 	bodyMemory, copies, listings   *allowance.Limiter
 	largeBodies, answers           *allowance.Limiter
+	portForwards                   *allowance.Limiter
 }
 
 func newLimits() *limits {
@@ -65,6 +66,8 @@ func newLimits() *limits {
 		listings:    &allowance.Limiter{PerOwner: MaxListings, Work: "directory listings of the project"},
 		largeBodies: &allowance.Limiter{PerOwner: sourceLargeBodies, Total: allLargeBodies},
 		answers:     &allowance.Limiter{PerOwner: sourceAnswers, Total: allAnswers},
+
+		portForwards: &allowance.Limiter{PerOwner: MaxPortForwards},
 	}
 }
 

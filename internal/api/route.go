@@ -277,6 +277,7 @@ func routeTable() []Route {
 		{"POST", "/1.0/instances/{name}/console", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).consolePost)))},
 		{"DELETE", "/1.0/instances/{name}/console", trusted, anyMember, confirmed(forwardToOwner((*Server).consoleDelete))},
 		{"POST", "/1.0/instances/{name}/signal", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceSignalPost)))},
+		{"POST", "/1.0/instances/{name}/port-forward", trusted, longRunning, confirmed(streamToOwner(andBody((*Server).portForwardPost)))},
 		{"GET", "/1.0/instances/{name}/logs", trusted, anyMember, forwardToOwner((*Server).logsGet)},
 		{"GET", "/1.0/instances/{name}/logs/exec-output", trusted, anyMember, forwardToOwner((*Server).outputsGet)},
 		{"GET", "/1.0/instances/{name}/logs/exec-output/{file}", trusted, anyMember, forwardToOwner((*Server).outputGet)},

@@ -183,7 +183,7 @@ func (s shop) wantNoUse(name string) {
 	for _, call := range []string{
 		"POST /exec", "POST /console", "GET /console", "POST /signal", "GET /sftp", "GET /files", "POST /files", "DELETE /files",
 		"PUT /metadata", "POST /metadata/templates", "GET /logs/exec-output", "POST /rebuild", "POST /update", "POST /persist",
-		"POST ",
+		"POST /port-forward", "POST ",
 	} {
 		method, rest, _ := strings.Cut(call, " ")
 		s.want(refusal, method, path+rest, "{}")

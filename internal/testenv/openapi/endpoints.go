@@ -470,6 +470,9 @@ func instanceEndpoints() map[string]endpoint {
 		"DELETE " + one + "/console": describe("Clear an instance's console log", project, done),
 		"POST " + one + "/signal": describe("Send a signal to an instance's program or init",
 			project, accepts[api.InstanceSignalPost](), done),
+		"POST " + one + "/port-forward": describe("Connect to a TCP port from inside a running instance",
+			note("The request must be an HTTP/1.1 upgrade to `tcp`."), project, accepts[api.InstancePortForwardPost](),
+			raw(http.StatusSwitchingProtocols, "", "The connection leads to that port.")),
 
 		"GET " + one + "/logs":                       describe("List an instance's log files", project, urls),
 		"GET " + one + "/logs/{file}":                describe("Get a log file", project, download),

@@ -5,8 +5,11 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"net"
+	"net/netip"
 	"strings"
 	"sync"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/host/runtime"
@@ -76,6 +79,24 @@ func (e Exec) Signal(ctx context.Context, i *state.Instance, name string) error 
 		return err
 	}
 	return e.cfg.Runtime.Signal(i.ID, signal)
+}
+
+// dialTimeout bounds the handshake of a connection from a container.
+const dialTimeout = 10 * time.Second
+
+// Dial opens a TCP connection from inside a running instance; see runtime.Runtime.Dial.
+func (e Exec) Dial(ctx context.Context, i *state.Instance, to netip.AddrPort) (net.Conn, error) {
+	if err := e.checkRunning(i); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := e.cfg.Runtime.Dial(ctx, i.ID, to)
+	if err != nil {
+		return nil, api.Errorf(api.BadRequest, "Cannot connect from instance %q: %v", i.Name, err).
+			WithHint("check that a service listens on %s, and that the instance can reach that address", to)
+	}
+	return conn, nil
 }
 
 // checkRunning refuses an instance that is stopped or paused.

@@ -3,6 +3,7 @@ package instancestest
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 
@@ -18,7 +19,7 @@ func (m *Host) SetListening(name string, listens bool) {
 	collect.Put(&m.listening, name, listens)
 }
 
-// Dial returns a closed connection if the container is listening.
+// Dial returns a connection if the container is listening. Its service reads everything, and sends nothing.
 func (m *Host) Dial(_ context.Context, name string, _ netip.AddrPort) (net.Conn, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -29,5 +30,6 @@ func (m *Host) Dial(_ context.Context, name string, _ netip.AddrPort) (net.Conn,
 		return nil, errors.New("connection refused")
 	}
 	ours, theirs := net.Pipe()
-	return ours, theirs.Close()
+	go func() { _, _ = io.Copy(io.Discard, theirs) }() // until ours is closed
+	return ours, nil
 }

@@ -21,6 +21,7 @@ func NewCommands(a *cli.App) []*cobra.Command {
 		listCommand(a),
 		moveCommand(a),
 		persistCommand(a),
+		portForwardCommand(a),
 		rebuildCommand(a),
 		renameCommand(a),
 		shellCommand(a),

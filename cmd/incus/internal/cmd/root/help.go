@@ -12,7 +12,7 @@ import (
 // sections are the headings of "incus --help", with their commands.
 var sections = []struct{ title, commands string }{
 	{"Run instances", "create delete launch list pause restart resume start stop"},
-	{"Work with an instance", "console exec file info shell signal top wait"},
+	{"Work with an instance", "console exec file info port-forward shell signal top wait"},
 	{"Change instances", "config copy move persist rebuild rename update"},
 	{"Protect data", "backup export import replica snapshot"},
 	{"Manage resources", "image network profile project publish storage"},

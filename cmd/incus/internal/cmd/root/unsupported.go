@@ -12,7 +12,6 @@ import (
 // unsupportedCommands are the Incus commands that this version lacks. With any arguments, each fails with the reason
 // and an alternative, because "unknown command" would suggest a typo.
 var unsupportedCommands = []struct{ parent, names, reason, hint string }{
-	{"", "port-forward", "port forwarding is not supported", "use an SSH tunnel: ssh -L PORT:ADDRESS:PORT SERVER, with the instance's address from incus list; or publish the port with a proxy device"},
 	{"", "low-level debug", "it applies only to virtual machines", "see incus info INSTANCE --show-log"},
 
 	{"admin", "os", "it applies only to IncusOS", "use the tools of the host's operating system"},
