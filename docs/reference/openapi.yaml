@@ -3945,6 +3945,32 @@ paths:
                 $ref: '#/components/schemas/AsyncResponse'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/port-forward:
+    post:
+      operationId: instances_name_port_forward_post
+      tags: [instances]
+      summary: Connect to a TCP port from inside a running instance
+      description: 'The request must be an HTTP/1.1 upgrade to `tcp`. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstancePortForwardPost'
+      responses:
+        "101":
+          description: The connection leads to that port.
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/instances/{name}/rebuild:
     post:
       operationId: instances_name_rebuild_post
@@ -7759,6 +7785,47 @@ paths:
                         type: object
         default:
           $ref: '#/components/responses/Error'
+  /1.0/storage-pools/{name}/volumes/{type}/{volume}/rebuild:
+    post:
+      operationId: storage_pools_name_volumes_type_volume_rebuild_post
+      tags: [storage-pools]
+      summary: Empty a custom volume
+      description: 'It must have no snapshots, and no running instance may use it. Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: type
+          in: path
+          required: true
+          schema: {type: string}
+        - name: volume
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+        - name: target
+          in: query
+          description: Name of the cluster member that the request applies to.
+          schema: {type: string}
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/storage-pools/{name}/volumes/{type}/{volume}/sftp:
     get:
       operationId: storage_pools_name_volumes_type_volume_sftp_get
@@ -10919,6 +10986,16 @@ components:
             type: object
             additionalProperties:
               type: string
+    InstancePortForwardPost:
+      description: InstancePortForwardPost asks for a TCP connection from inside an instance.
+      type: object
+      properties:
+        address:
+          description: '`address` is an IP address as the instance sees it. The default is 127.0.0.1.'
+          type: string
+        port:
+          type: integer
+          format: int64
     InstancePost:
       description: InstancePost renames an instance or, with `migration`, moves it. The parameter target names the member or @group that it moves to. Empty fields keep their value.
       type: object
@@ -12161,7 +12238,7 @@ components:
     NetworkAllocation:
       description: NetworkAllocation is an address in use, with its owner.
       type: object
-      required: [addresses, used_by, type, nat, hwaddr]
+      required: [addresses, used_by, network, type, nat, hwaddr]
       properties:
         addresses:
           description: '`addresses` is in CIDR notation.'
@@ -12170,6 +12247,9 @@ components:
           type: string
         nat:
           type: boolean
+        network:
+          description: '`network` is the name of the network.'
+          type: string
         type:
           description: '`type` is "network" for the network''s own address, or "instance".'
           type: string
