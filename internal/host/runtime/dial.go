@@ -21,6 +21,12 @@ func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net
 	if err != nil {
 		return nil, err
 	}
+	if source.sharesNetwork {
+		// Without raw.lxc, init is about to leave the host's namespace. A socket from there would reach the host's services.
+		if now, err := r.readRunning(name); err != nil || now.Spec.Raw == "" {
+			return nil, ErrNotRunning
+		}
+	}
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())})
 	if to.Addr().Is4() {
 		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
