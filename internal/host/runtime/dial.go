@@ -15,7 +15,7 @@ import (
 )
 
 // Dial opens a TCP connection from the network namespace of a running container. The connection has the container's addresses,
-// routes and packet filters, so it reaches only what the container can reach.
+// routes and packet filters, so it reaches only what the container can reach. It is reset when the container exits.
 func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net.Conn, error) {
 	source, err := r.live(name)
 	if err != nil {
@@ -39,7 +39,44 @@ func (r *Runtime) Dial(ctx context.Context, name string, to netip.AddrPort) (net
 	if err := connect(ctx, socket, address); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", to, err)
 	}
-	return net.FileConn(socket)
+	return source.init.bind(socket)
+}
+
+// A boundConn is a connection that ends with the init of a container. Its socket would otherwise keep the network namespace alive,
+// and with it the addresses of a macvlan interface, while the container starts again here or on another member.
+type boundConn struct {
+	*net.TCPConn
+	init *process
+}
+
+// bind returns a boundConn for a copy of a connected socket.
+func (p *process) bind(socket *os.File) (net.Conn, error) {
+	init, err := openProcess(p.pid) // waits for one handle must not overlap
+	if init == nil {
+		return nil, cmp.Or(err, ErrNotRunning)
+	}
+	if p.Exited() { // the PID may be another process's
+		init.Close()
+		return nil, ErrNotRunning
+	}
+	conn, err := net.FileConn(socket)
+	if err != nil {
+		init.Close()
+		return nil, err
+	}
+	c := boundConn{conn.(*net.TCPConn), init}
+	go func() {
+		if init.Wait(context.Background()) == nil { // Close makes it fail
+			_ = c.SetLinger(0) // unsent data would keep the socket
+			c.Close()
+		}
+	}()
+	return c, nil
+}
+
+func (c boundConn) Close() error {
+	c.init.Close()
+	return c.TCPConn.Close()
 }
 
 // openSocket creates a non-blocking TCP socket in the network namespace of p, in which the socket stays. Unlike onOwnThread, it
