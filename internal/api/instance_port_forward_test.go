@@ -83,3 +83,15 @@ func TestForwardedPortsOfARestrictedClientAreLimitedAndEndWithItsAccess(t *testi
 		t.Errorf("%d connections have ended: %v", len(ended), err)
 	}
 }
+
+func TestPortForwardWaitsWhileACopyFreezesTheContainer(t *testing.T) {
+	b, id, _ := withAttachedVolume(t)
+	b.through("PUT", "/1.0/instances/c1/state", `{"action":"start"}`)
+	b.machine.SetListening(id, true)
+	cert := b.trustClient(false)
+	if err := b.machine.Hold(t.Context(), id); err != nil {
+		t.Fatal(err)
+	}
+	defer time.AfterFunc(200*time.Millisecond, func() { _ = b.machine.Release(id) }).Stop()
+	b.forwardPort(cert, "/1.0/instances/c1/port-forward", http.StatusSwitchingProtocols)
+}

@@ -84,9 +84,14 @@ func (e Exec) Signal(ctx context.Context, i *state.Instance, name string) error 
 // dialTimeout bounds the handshake of a connection from a container.
 const dialTimeout = 10 * time.Second
 
-// Dial opens a TCP connection from inside a running instance; see runtime.Runtime.Dial.
+// Dial opens a TCP connection from inside a running instance; see runtime.Runtime.Dial. It waits as Start does.
 func (e Exec) Dial(ctx context.Context, i *state.Instance, to netip.AddrPort) (net.Conn, error) {
-	if err := e.checkRunning(i); err != nil {
+	now, done, err := e.awaitThaw(ctx, i)
+	if err != nil {
+		return nil, err
+	}
+	done() // a slow handshake must not delay the next freeze
+	if err := requireRunning(i, now); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
