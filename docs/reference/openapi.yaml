@@ -7790,7 +7790,7 @@ paths:
       operationId: storage_pools_name_volumes_type_volume_rebuild_post
       tags: [storage-pools]
       summary: Empty a custom volume
-      description: 'It must have no snapshots, and no running instance may use it. Access: trusted clients; a restricted client only within its projects.'
+      description: 'It must have no snapshots, and no running or protected user. Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
           in: path

@@ -219,7 +219,7 @@ func storageEndpoints() map[string]endpoint {
 		"POST " + volume:                   describe("Rename or move a storage volume, or send it to another cluster", project, target, accepts[api.StorageVolumePost](), accepts[api.RemoteCopyPost](), created, async),
 		"DELETE " + volume:                 describe("Delete a storage volume", project, target, moved, done),
 		"GET " + volume + "/state":         describe("Get a storage volume's usage", project, target, returns[api.StorageVolumeState]()),
-		"POST " + volume + "/rebuild": describe("Empty a custom volume", note("It must have no snapshots, and no running instance may use it."),
+		"POST " + volume + "/rebuild": describe("Empty a custom volume", note("It must have no snapshots, and no running or protected user."),
 			project, target, async),
 
 		"GET " + volume + "/snapshots":  describe("List a storage volume's snapshots", project, target, list[api.StorageVolumeSnapshot]()),

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"context"
+	"slices"
 
 	"incusd/api"
 	"incusd/internal/state"
@@ -18,6 +19,10 @@ func (s *Service) CheckRebuild(view *state.View, volume *state.Entity, by *api.E
 	if len(view.Snapshots(volume.ID)) > 0 {
 		return api.Errorf(api.InUse, "Cannot rebuild custom volume with snapshots").
 			WithHint("delete them first; see incus storage volume snapshot list %s %s%s", volume.Pool, volume.Name, api.ProjectFlag(volume.Project))
+	}
+	if slices.ContainsFunc(view.OtherUsers(volume, ""), func(i *state.Instance) bool { return view.PermitDelete(i) != nil }) {
+		return api.Errorf(api.InUse, "Cannot rebuild custom volume used by an instance with delete protection").
+			WithHint("detach the volume, or unset the instance's security.protection.delete")
 	}
 	return s.CheckIdle(view, volume, "rebuild")
 }

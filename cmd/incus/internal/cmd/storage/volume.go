@@ -190,8 +190,8 @@ func volumeRebuildCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "rebuild [<remote>:]<pool> <volume>", Short: "Delete the content of a custom storage volume",
 		Long: "Delete the content of a custom storage volume. It keeps its configuration, and stays attached.\n\n" +
-			"The volume must have no snapshots, and no running instance may use it. Its replicas become empty with\n" +
-			"their next round. After a failure or a crash, the volume is either unchanged or empty.",
+			"It must have no snapshots, and no running or protected instance may use it. A replica keeps the old\n" +
+			"content until its next round. After a crash, the volume is either unchanged or empty.",
 		Example: "  incus storage volume rebuild local cache",
 		Args:    cli.ArgsRange(2, 2), ValidArgsFunction: a.CompleteArgs(poolNames, volumeNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
