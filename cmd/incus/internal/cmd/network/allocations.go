@@ -34,14 +34,18 @@ func allocationsCommand(a *cli.App) *cobra.Command {
 		Example: "  incus network list-allocations\n  incus network list-allocations --all-projects -c ua -f csv",
 		Args:    cli.ArgsRange(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if summary {
-				return runSummary(a, flags, fetch)(cmd, args)
+			if !summary {
+				return listing.RunAll(a, &flags, allocationColumns(), fetch)(cmd, args)
 			}
-			return listing.RunAll(a, &flags, allocationColumns(), fetch)(cmd, args)
+			flags.Columns = "Nsu"
+			return listing.RunAll(a, &flags, summaryColumns(), func(ctx context.Context, c *client.Client) ([]subnetUsage, error) {
+				all, err := fetch(ctx, c)
+				return summarize(all), err
+			})(cmd, args)
 		},
 	}
-	flags.Register(cmd, "uatnm")
-	flags.Optional = "ntm"
+	flags.Register(cmd, "uaNtnm")
+	flags.Optional = "nNtm"
 	cmd.Flags().BoolVar(&allProjects, "all-projects", false, "List entries from all projects")
 	cmd.Flags().BoolVar(&summary, "summary", false, "Show the used address ranges of each subnet, without its gateway")
 	cmd.MarkFlagsMutuallyExclusive("summary", "columns")

@@ -139,10 +139,10 @@ func TestNetworkLeases(t *testing.T) {
 func TestNetworkAllocations(t *testing.T) {
 	s := clitest.Clustered(t)
 	s.Reply("GET /1.0/network-allocations", []api.NetworkAllocation{
-		{Address: "10.1.2.1/24", UsedBy: "/1.0/networks/br0", Type: "network", NAT: true},
-		{Address: "10.1.2.7/32", UsedBy: "/1.0/instances/web1", Type: "instance", Hwaddr: "10:66:6a:00:00:01"},
+		{Address: "10.1.2.1/24", UsedBy: "/1.0/networks/br0", Network: "br0", Type: "network", NAT: true},
+		{Address: "10.1.2.7/32", UsedBy: "/1.0/instances/web1", Network: "br0", Type: "instance", Hwaddr: "10:66:6a:00:00:01"},
 	})
-	want := "/1.0/instances/web1,10.1.2.7/32,instance,NO,10:66:6a:00:00:01\n/1.0/networks/br0,10.1.2.1/24,network,YES,\n"
+	want := "/1.0/instances/web1,10.1.2.7/32,br0,instance,NO,10:66:6a:00:00:01\n/1.0/networks/br0,10.1.2.1/24,br0,network,YES,\n"
 	if diff := cmp.Diff(want, s.MustRun(t, "", "network", "list-allocations", "--all-projects", "-f", "csv")); diff != "" {
 		t.Error(diff)
 	}
@@ -156,13 +156,12 @@ func TestSummaryOfAllocationsJoinsConsecutiveAddresses(t *testing.T) {
 		all = append(all, api.NetworkAllocation{Network: "br0", Address: address})
 	}
 	s.Reply("GET /1.0/network-allocations", append(all, api.NetworkAllocation{Network: "br1", Address: "10.1.2.11/32"}))
-	want := "br0,10.1.2.0/24,\"10.1.2.8-10.1.2.10, 10.1.2.20\"\nbr0,fd00::/64,\nbr0,,192.0.2.1\nbr1,,10.1.2.11\n"
+	want := "br0,10.1.2.0/24,\"10.1.2.8-10.1.2.10, 10.1.2.20\"\nbr0,external,192.0.2.1\nbr0,fd00::/64,\nbr1,external,10.1.2.11\n"
 	if diff := cmp.Diff(want, s.MustRun(t, "", "network", "list-allocations", "--summary", "-f", "csv")); diff != "" {
 		t.Error(diff)
 	}
-	s.Reply("GET /1.0/network-allocations", []api.NetworkAllocation{{Address: "10.1.2.1/24"}})
-	if s.Run("", "network", "list-allocations", "--summary") || !strings.Contains(s.Stderr.String(), "does not name the networks") {
-		t.Errorf("an older server: %s", &s.Stderr)
+	if got := s.MustRun(t, "", "network", "list-allocations", "--summary", "-f", "json"); !strings.Contains(got, `"10.1.2.8-10.1.2.10, 10.1.2.20"`) {
+		t.Errorf("the ranges are not one string: %s", got)
 	}
 }
 
