@@ -113,7 +113,7 @@ var limits = map[string]string{
 	"Copies between clusters in each direction, if the project is restricted":              number(remotecopy.MaxCopies),
 	"Copies and refreshes within the cluster, if the project is restricted":                number(daemonapi.MaxCopies),
 	"Directory listings of the files API, if the project is restricted":                    number(daemonapi.MaxListings),
-	"Connections of `port-forward` by restricted clients; more are refused":                number(daemonapi.MaxPortForwards),
+	"`port-forward` connections of restricted clients; more are refused":                   number(daemonapi.MaxPortForwards),
 	"Waiting uploads":        number(daemonapi.MaxWaitingRequests),
 	"Other waiting requests": number(allowance.MaxWaiters),
 

@@ -107,7 +107,7 @@ var workingInstanceKeys = keys.Table{
 	keys.New("placement.group", name, "", "Spreads the project's instances with this value over members and failure domains"),
 
 	keys.New("raw.apparmor", lines, "", "Rules to add to the container's AppArmor profile"),
-	keys.New("raw.idmap", idMap, "", "Host IDs (first) to map to container IDs (second); the host ID 0 is refused"),
+	keys.New("raw.idmap", idMap, "", "Host IDs (first) to map to container IDs (second)"),
 	keys.New("raw.lxc", lxcLines, "", "Additional LXC configuration"),
 	keys.New("raw.seccomp", lines, "", "Complete seccomp policy in LXC's format; cannot be combined with an allow or deny list"),
 
@@ -151,7 +151,7 @@ var workingInstanceKeys = keys.Table{
 		Labeled("Schedule"),
 	keys.New("snapshots.schedule.stopped", keys.Bool, "false", "Whether the schedule also applies while the instance is stopped"),
 
-	keys.New("systemd.credential.*", keys.String, "", "systemd credential, for services with `LoadCredential=`. Its file in `/dev/.incus-systemd-credentials` changes while the container runs, but systemd finds that directory only if the container has started with a credential"),
+	keys.New("systemd.credential.*", keys.String, "", "systemd credential, for services with `LoadCredential=`; the first one needs a restart"),
 	keys.New("systemd.credential-binary.*", encoded, "", "Binary systemd credential"),
 	keys.New("user.*", keys.String, "", "Free-form user data, readable through the guest API"),
 }

@@ -19,8 +19,7 @@ func exportCommand(a *cli.App) *cobra.Command {
 		Use: "export [<remote>:]<image> [<target>]", Short: "Export an image to files",
 		Long: "Export an image to files.\n\n" +
 			"If the target is a directory, the files keep the names they have on the server. Otherwise the target\n" +
-			"is the file name. A unified image gets its extension, such as .tar.gz. The metadata of a split image\n" +
-			"get none, and its root file system gets the suffix .root.",
+			"is the file name. A unified image gets an extension, and a split image's root file system .root.",
 		Example: "  incus image export debian/13 /srv/images\n  incus image export debian/13 debian",
 		Args:    cli.ArgsRange(1, 2), ValidArgsFunction: a.CompleteArgs(imageNames),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -19,10 +19,8 @@ func portForwardCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "port-forward [<remote>:]<instance> [<address>:]<port> [<listen-address>:]<listen-port>",
 		Short: "Forward a local TCP port to an instance",
-		Long: "Listen on this machine until interrupted, and pass each TCP connection through the API to a port that\n" +
-			"a running instance can reach. The instance needs no network, and may be on any member.\n\n" +
-			"Both addresses default to 127.0.0.1, and an IPv6 address needs brackets. The listen port 0 selects a\n" +
-			"free one. Whoever can connect to the listener needs no login. The audit log records each connection.",
+		Long: "Forward a local TCP port through the API to a running instance, until interrupted.\n\n" +
+			"Both addresses default to 127.0.0.1. The listen port 0 selects a free one. The listener asks for no login.",
 		Example:           "  incus port-forward db1 5432 15432\n  incus port-forward web1 [::1]:80 0.0.0.0:8080",
 		Args:              cli.ArgsRange(3, 3),
 		ValidArgsFunction: a.CompleteInstances(0),
