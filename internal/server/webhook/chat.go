@@ -33,10 +33,10 @@ func encode(hook *config.Webhook, e api.Event) (m message, err error) {
 	var payload any = e
 	switch hook.Type {
 	case config.Slack:
-		// The channel shows the block. Notifications show the text, in which Slack would turn URLs into links.
-		text := oneLine(strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace(describe(e)))
+		// The channel shows the block, and notifications show the text. Slack's clients turn a URL into a link even in plain text.
+		text := oneLine(strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;").Replace(withoutURLs(describe(e))))
 		block := object{"type": "section", "text": object{"type": "plain_text", "text": text, "emoji": false}}
-		payload = object{"blocks": []object{block}, "text": withoutURLs(text), "mrkdwn": false, "unfurl_links": false, "unfurl_media": false}
+		payload = object{"blocks": []object{block}, "text": text, "mrkdwn": false, "unfurl_links": false, "unfurl_media": false}
 	case config.Mattermost:
 		// Mattermost cannot turn Markdown or mentions off, and translates Slack's <URL|text> and <!channel> also in a code span.
 		payload = object{"text": codeSpan(strings.ReplaceAll(describe(e), "<", "‹"))}

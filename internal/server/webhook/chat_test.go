@@ -52,10 +52,10 @@ func TestEventsAreDescribedInOneLine(t *testing.T) {
 func TestChatsShowATenantsTextLiterally(t *testing.T) {
 	const begin = "[high] Instance unhealthy: "
 	e := eventOf("", warningWith("warning-created", "", "`@all`\r\n\u202e<!here> & [a](http://localhost)"))
-	slack := begin + "`@all` &lt;!here&gt; &amp; [a](http://localhost)"
+	slack := begin + "`@all` &lt;!here&gt; &amp; [a](http[:]//localhost)"
 	for kind, want := range map[string]string{
 		config.Slack: `/secret {"blocks":[{"text":{"emoji":false,"text":"` + slack + `","type":"plain_text"},"type":"section"}],"mrkdwn":false,` +
-			`"text":"` + strings.Replace(slack, "://", "[:]//", 1) + `","unfurl_links":false,"unfurl_media":false}`,
+			`"text":"` + slack + `","unfurl_links":false,"unfurl_media":false}`,
 		config.Mattermost: "/secret {\"text\":\"`" + begin + "'@all' ‹!here> & [a](http://localhost)`\"}",
 		config.Discord: `/secret?wait=true {"allowed_mentions":{"parse":[]},"content":"` +
 			"`" + begin + "'@all' <!here> & [a](http://localhost)`" + `","flags":4}`,
