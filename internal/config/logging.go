@@ -61,7 +61,7 @@ var loggingKeys = keys.Table{
 	keys.New("logging.*.target.password", password, "",
 		"Password for HTTP basic authentication, or without a user name an access token of ntfy; shown as `true`").Secret(),
 	keys.New("logging.*.target.retry", between(0, 100), "3",
-		"How often a failed delivery is repeated. A `Retry-After` header extends the delay, to at most an hour"),
+		"How often a failed delivery is repeated. A `Retry-After` header extends the delay up to 5 minutes"),
 	keys.New("logging.*.target.type", keys.OneOf(webhookType, Slack, Mattermost, Discord, Ntfy, "loki", "syslog"), "",
 		"Kind of receiver. A `webhook` gets each event as JSON. A chat gets one line of text, without mentions or markup, at the URL of "+
 			"its incoming webhook or ntfy topic").WithGap(onlyWebhooks),

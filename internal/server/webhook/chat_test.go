@@ -104,7 +104,7 @@ func answering(respond func(*http.Request) string) Dialer {
 func TestRetryWaitsAsLongAsTheReceiverAsks(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"90": 90 * time.Second, "64.5": 64500 * time.Millisecond, "Sat, 01 Jan 2000 00:02:00 GMT": 2 * time.Minute, // synctest begins at midnight
-		"1": minRetryDelay, "soon": minRetryDelay, "86400": maxRetryAfter,
+		"1": minRetryDelay, "soon": minRetryDelay, "86400": maxRetryDelay,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, arrivals := time.Now(), make(chan time.Duration, 2)

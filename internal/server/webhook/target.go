@@ -24,11 +24,10 @@ const QueueLength = 1000
 const (
 	// requestTimeout bounds one attempt.
 	requestTimeout = 10 * time.Second
-	// The delay before a retry doubles from minRetryDelay to maxRetryDelay.
+	// The delay before a retry doubles from minRetryDelay to maxRetryDelay. A receiver cannot ask for more, because the whole queue
+	// waits meanwhile, also after the address has been corrected.
 	minRetryDelay = 10 * time.Second
 	maxRetryDelay = 5 * time.Minute
-	// maxRetryAfter bounds the longer delay that a receiver may ask for.
-	maxRetryAfter = time.Hour
 	// problemTime is how long a drop is reported although later events are delivered.
 	problemTime = 10 * time.Minute
 	// maxResponse bounds what is read of a response's headers, and of its body.
@@ -209,7 +208,7 @@ func retryAfter(header string) time.Duration {
 	if date, err := http.ParseTime(header); err == nil {
 		delay = time.Until(date)
 	}
-	return min(delay, maxRetryAfter)
+	return min(delay, maxRetryDelay)
 }
 
 func (t *target) closeConnection() {
