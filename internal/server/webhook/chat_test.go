@@ -123,6 +123,13 @@ func TestRetryWaitsAsLongAsTheReceiverAsks(t *testing.T) {
 	}
 }
 
+func TestTokenInPlaceOfAUserNameIsASecret(t *testing.T) {
+	hook := &hooksWith("target.address=http://s3cr3t-token@localhost/hook")[0]
+	if got := redact(hook, "unknown key s3cr3t-token"); got != "unknown key [redacted]" {
+		t.Error(got)
+	}
+}
+
 func TestTestShowsTheAnswerWithoutSecrets(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

@@ -20,7 +20,8 @@ func credentials(hook *config.Webhook) (username, password string) {
 	return hook.URL.User.Username(), password
 }
 
-// redact removes a webhook's secrets from a text of its receiver. ntfy repeats the topic, and error pages repeat the path.
+// redact removes a webhook's secrets from a text of its receiver. ntfy repeats the topic, and error pages repeat the path. Some
+// services take a token as the user name.
 func redact(hook *config.Webhook, text string) string {
 	if hook.URL == nil {
 		return text
@@ -28,7 +29,7 @@ func redact(hook *config.Webhook, text string) string {
 	username, password := credentials(hook)
 	parts := strings.Join([]string{hook.URL.Path, hook.URL.EscapedPath(), hook.URL.RawQuery}, "/")
 	secrets := strings.FieldsFunc(parts, func(r rune) bool { return r == '/' || r == '&' || r == '=' })
-	secrets = append(secrets, password, base64.StdEncoding.EncodeToString([]byte(username+":"+password)))
+	secrets = append(secrets, username, password, base64.StdEncoding.EncodeToString([]byte(username+":"+password)))
 	slices.SortFunc(secrets, func(a, b string) int { return len(b) - len(a) }) // one may contain another
 	var pairs []string
 	for _, secret := range secrets {
