@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 )
 
 // mainPriority is that of the kernel's routing rule for the main table.
@@ -27,35 +28,35 @@ func keepMainTable(prefix netip.Prefix) error {
 	if err != nil {
 		return nil // the kernel has no policy routing, or a change has interrupted the list, and the next call repeats it
 	}
-	wanted, rival, isNeeded := planRule(rules, prefix)
+	isRival := func(r netlink.Rule) bool {
+		mayMatch := r.Dst == nil || r.Invert || destinationOf(r).Overlaps(prefix)
+		return mayMatch && r.Priority < mainPriority && r.Table != unix.RT_TABLE_MAIN && r.Table != unix.RT_TABLE_LOCAL
+	}
+	wanted, isNeeded := planRule(rules, isRival)
 	isWanted := func(r netlink.Rule) bool { return isNeeded && isOwnRule(r, prefix) && r.Priority == wanted }
 	if isNeeded && !slices.ContainsFunc(rules, isWanted) {
 		if err := netlink.RuleAdd(ownRule(prefix, wanted)); err != nil && !errors.Is(err, syscall.EEXIST) {
 			return fmt.Errorf("add the routing rule of the mesh: %w", err)
 		}
 	}
-	deleteOwnRules(slices.DeleteFunc(rules, isWanted), prefix)
-	if isNeeded && wanted == rival && !leadsToMesh(prefix) {
-		return api.Errorf(api.AddressUnreach, "The routing rule with the priority %d takes the addresses of the mesh, %s", rival, prefix).
+	rules = slices.DeleteFunc(rules, isWanted)
+	deleteOwnRules(rules, prefix)
+	if slices.ContainsFunc(rules, isRival) && !leadsToMesh(prefix) {
+		return api.Errorf(api.AddressUnreach, "A routing rule takes the addresses of the mesh, %s", prefix).
 			WithHint("give that rule a higher number than the rule for the table local; see ip -6 rule")
 	}
 	return nil
 }
 
-// planRule returns the priority for the rule of a prefix, and that of the first rule that it must precede. The two are equal if there
-// is no room: the rule for the local table must stay ahead, or the host would not receive at its own addresses.
-func planRule(rules []netlink.Rule, prefix netip.Prefix) (wanted, rival int, isNeeded bool) {
+// planRule returns the priority for the rule of a prefix. The rule for the local table must stay ahead, or the host would not
+// receive at its own addresses. So a rival before that rule, or with the same priority, cannot be preceded.
+func planRule(rules []netlink.Rule, isRival func(netlink.Rule) bool) (priority int, isNeeded bool) {
 	local := slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == unix.RT_TABLE_LOCAL })
 	if local < 0 {
-		return 0, 0, false
+		return 0, false
 	}
-	for _, r := range rules[local+1:] {
-		mayMatch := r.Dst == nil || r.Invert || destinationOf(r).Overlaps(prefix)
-		if mayMatch && r.Priority < mainPriority && r.Table != unix.RT_TABLE_MAIN && r.Table != unix.RT_TABLE_LOCAL {
-			return max(r.Priority-1, rules[local].Priority), r.Priority, true
-		}
-	}
-	return 0, 0, false
+	rival, isNeeded := collect.Find(rules[local:], isRival)
+	return max(rival.Priority-1, rules[local].Priority), isNeeded
 }
 
 // ownRule has the protocol kernel, because systemd-networkd deletes all other rules that it has not configured.

@@ -58,8 +58,10 @@ func TestMeshStaysAheadOfOtherRoutingRules(t *testing.T) {
 	if got := sh(ownRules); got != "" {
 		t.Errorf("the rule %s is left", got)
 	}
-	sh("ip -6 rule add priority 0 lookup 52")
-	if err := keepMainTable(prefix); err == nil || !strings.Contains(api.AsError(err).Hint, "ip -6 rule") {
-		t.Errorf("a rule that nothing can precede is reported as %v", err)
+	for _, script := range []string{"ip -6 rule add priority 0 lookup 52", "ip -6 rule del priority 0 lookup local"} {
+		sh(script)
+		if err := keepMainTable(prefix); err == nil || !strings.Contains(api.AsError(err).Hint, "ip -6 rule") {
+			t.Errorf("after %s, a rule that nothing can precede is reported as %v", script, err)
+		}
 	}
 }
