@@ -38,6 +38,7 @@ func (s *Service) talk(ctx context.Context) {
 		return
 	}
 	if view.Leader == "" {
+		s.roundsAlone = 0
 		s.fetchDirectory(ctx, view.View)
 		return
 	}

@@ -66,22 +66,16 @@ func (s *Service) confirmLinks(ctx context.Context, view *state.View) {
 // reportLoss tells the cluster when this member stops reaching all other hosts in the mesh, and when it reaches one again.
 func (s *Service) reportLoss(ctx context.Context, view *state.View) {
 	self, isMember := view.Member(s.cfg.Store.ID())
-	if !isMember || self.Witness || self.MeshPending {
+	if !isMember || self.Witness || self.MeshPending || !view.Has(state.FeatureDefaultMesh) {
 		return
 	}
-	others, unlock := view.LinkedHosts(self.ID), s.lock()
-	failures := collect.Map(others, func(m *state.Member) int {
-		if observed, ok := s.links[s.layout.members[m.ID].Addr()]; ok {
-			return observed.failures
-		}
-		return 1 // it has not been probed yet
-	})
-	unlock()
-	isLost := len(failures) > 0 && slices.Min(failures) > 0
-	if !self.MeshLost {
-		isLost = isLost && slices.Min(failures) >= lostAfter && view.IsOutnumbered(self.ID)
+	others, answering := view.LinkedHosts(self.ID), s.reachable(view, func(*link) bool { return true })
+	isAlone := len(others) > 0 && !slices.ContainsFunc(others, func(m *state.Member) bool { return slices.Contains(answering, m) })
+	s.roundsAlone++
+	if !isAlone || !view.IsOutnumbered(self.ID) {
+		s.roundsAlone = 0
 	}
-	if isLost != self.MeshLost {
+	if isLost := isAlone && (self.MeshLost || s.roundsAlone >= lostAfter); isLost != self.MeshLost {
 		s.report(ctx, state.MeshReport{Lost: map[string]bool{self.ID: isLost}})
 	}
 }

@@ -93,6 +93,9 @@ type Service struct {
 	status atomic.Pointer[api.MeshMember]
 	// block is what last kept this pending member waiting despite its links; otherwise nil.
 	block atomic.Pointer[block]
+	// roundsAlone counts the consecutive rounds of talk in which the other hosts were online, and none answered in the mesh. It
+	// belongs to that loop. Probes that have failed during an outage of the whole network do not count.
+	roundsAlone int
 
 	// mu serializes the changes of the interface, and guards the fields below.
 	mu        lock.Mutex

@@ -150,6 +150,28 @@ func TestMemberThatLosesItsLinksGetsNothingNewOnAnOverlay(t *testing.T) {
 	})
 }
 
+func TestMemberThatReturnsFromAPartitionHasTimeToRestoreItsLinks(t *testing.T) {
+	t.Parallel()
+	fixture.Virtual(t, func(t *testing.T) {
+		c := fixture.NewClusterWithPool(t, 3, fixture.Unprepared)
+		first, second := c.Servers()[0], c.Servers()[1]
+		installWireGuard(api.MeshKernel, c.Servers()...)
+		fixture.Must(t, createOverlay(first, "net0", "10.7.0.1/24"))
+		isLost := func(want bool) func() error {
+			return func() error {
+				m, _ := first.View().MemberByName(second.Host)
+				return fixture.CheckEqual(m.MeshLost, want)
+			}
+		}
+		second.WireGuard.Blocked.Store(true)
+		c.Net.Isolate(second.Host, first.Host, c.Servers()[2].Host)
+		c.Advance(time.Minute)
+		c.Net.Heal()
+		c.Consistently(25*time.Second, "the probes during the partition do not count", isLost(false))
+		c.EventuallyWithin(2*time.Minute, "the later ones do", isLost(true))
+	})
+}
+
 func TestOverlayOfAnUpgradedClusterSwitchesWhenNothingWouldSuffer(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {
