@@ -94,7 +94,7 @@ func isFit(view *state.View, r *state.Replication) bool {
 		// complete round, that copy would be deleted before a successor has one. So it stays unless its own fault fails the rounds.
 		return r.Failure == "" || r.Obstacles[m.ID] == ""
 	}
-	return m.Maintenance == "" && view.MemberObstacle(r, m.ID) == "" && view.CheckHolderLinked(r, m.ID) == nil
+	return m.Maintenance == "" && view.MemberObstacle(r, m.ID) == ""
 }
 
 // isUsable reports whether a member can receive the rounds now.
@@ -176,7 +176,6 @@ func (c choice) holderQualifiesAgain() bool {
 	m, hasHolder := c.view.Member(c.r.Holder)
 	next, hasNext := c.view.Member(c.r.NextHolder)
 	return hasHolder && hasNext && !m.IsHandingOver() && isUsable(c.view, c.r, m) && c.view.MemberObstacle(c.r, m.ID) == "" &&
-		c.view.CheckHolderLinked(c.r, m.ID) == nil &&
 		(m.Maintenance == "" || !c.r.Protection.Auto) && m.MatchesTarget(c.target) && c.rank(m) <= c.rank(next)
 }
 
