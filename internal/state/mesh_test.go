@@ -145,6 +145,23 @@ func TestServerJoinsAMeshWithTheIdentityOfItsToken(t *testing.T) {
 	}
 }
 
+func TestMemberThatReturnsAfterARestoreKeepsThePortOfItsToken(t *testing.T) {
+	w := withOverlay(t)
+	w.enableMesh()
+	former := map[string]string{MeshPort: "1111", "user.a": "1"}
+	w.must(KindMemberUpdate, MemberUpdate{ID: "id2", FailureDomain: DefaultFailureDomain, Groups: []string{DefaultGroup}, Config: former})
+	w.must(KindClusterRestore, restoreBody("node1"))
+	issue := w.tokenBody("again", "node2")
+	issue.Token.Returns, issue.Token.MeshEndpoint, issue.Token.MeshPort = true, "203.0.113.7", 51820
+	w.must(KindTokenIssue, issue)
+	w.claim("again", "node2", "fpN")
+	w.admit("idN", "node2", "fpN")
+	w.must(KindMemberActivate, MemberActivate{ID: "idN"})
+	if got := w.member("idN").Config; got[MeshPort] != "51820" || got[MeshEndpoint] != "203.0.113.7" || got["user.a"] != "1" {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestTokenNamesReachableMembersWithTheirCurrentKeys(t *testing.T) {
 	w := withOverlay(t)
 	w.joinOverlay("4")

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/go-memdb"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 )
 
 // A server's predecessors are the offline member that its token replaces, and the former members of the same name. The
@@ -178,7 +179,11 @@ func (tx *transaction) succeedAwaited(m *Member, b *MemberActivate) {
 }
 
 func (tx *readTx) inheritSettings(m *Member, s *MemberSettings) {
+	own := m.Config // the mesh endpoint and port of its token, at which it has joined
 	m.Roles, m.Config, m.FailureDomain, m.Description = s.Roles, s.Config, s.FailureDomain, s.Description
+	if len(own) > 0 && tx.has(FeatureTokenPort) {
+		m.Config = collect.Merge(s.Config, own)
+	}
 	groups := slices.DeleteFunc(slices.Clone(s.Groups), func(name string) bool {
 		_, exists := groupTable.get(tx.Txn, primary, name)
 		return !exists
