@@ -263,6 +263,14 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.must(c.Leader().Do(c.Context(), "GET", "/1.0/networks/br0/forwards/10.98.0.5", nil, &forward))
 			c.must(fixture.CheckEqual(forward.Location+" "+forward.Config["target_address"], " 10.1.2.10"))
 		},
+		"also after the conversion, if a member could not serve the forward": func(c *cluster) {
+			tie(c)
+			c.host("m3").Hardware.Forwards.NoFirewall.Store(true)
+			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
+			var forward api.NetworkForward
+			c.must(c.Leader().Do(c.Context(), "GET", "/1.0/networks/br0/forwards/10.98.0.5", nil, &forward))
+			c.must(fixture.CheckEqual(forward.Location, "m2"))
+		},
 		"and on an overlay, until it has a floating address": func(c *cluster) {
 			c.createBridge()
 			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")

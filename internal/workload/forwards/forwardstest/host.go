@@ -20,10 +20,12 @@ type Host struct {
 	Listings, Announcements atomic.Int64
 	// Remote puts the host on a LAN of its own.
 	Remote atomic.Bool
+	// NoFirewall makes it a host without nft.
+	NoFirewall atomic.Bool
 }
 
-// HasFirewall returns true.
-func (*Host) HasFirewall() bool { return true }
+// HasFirewall returns true unless NoFirewall is set.
+func (h *Host) HasFirewall() bool { return !h.NoFirewall.Load() }
 
 // SetChain does nothing.
 func (*Host) SetChain(context.Context, network.Chain) error { return nil }
