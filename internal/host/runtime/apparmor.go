@@ -57,7 +57,7 @@ func acceptsRule(parser, rule string) bool {
 // allowUserNamespaces adds userNamespaceRule if the parser knows it. A deny rule in raw.apparmor takes precedence.
 func (s *Spec) allowUserNamespaces(parser string) {
 	if rawValue(s.Raw, "apparmor.profile") == "" && acceptsRule(parser, userNamespaceRule) {
-		s.AppArmor += "\n" + userNamespaceRule
+		s.hostRules += userNamespaceRule + "\n"
 	}
 }
 
@@ -87,7 +87,7 @@ func (c *config) appArmor(s Spec) error {
 	if s.Syscalls.NoSetuid {
 		rules += "\n" + noOverlayRule
 	}
-	for rule := range strings.Lines(rules + "\n" + s.AppArmor) {
+	for rule := range strings.Lines(rules + "\n" + s.hostRules + s.AppArmor) {
 		rule = strings.TrimSpace(rule)
 		if rule != "" { // an empty value would clear the earlier rules
 			c.set("apparmor.raw", rule)
@@ -137,7 +137,7 @@ func (r *Runtime) confinePrivileged(s *Spec) ([]Mount, error) {
 	}
 	file, dropIn := r.path(s.Name, "no-sandboxes.conf"), noSandboxes
 	if acceptsRule(appArmorParser, credentialsRule) {
-		s.AppArmor += "\n" + credentialsRule
+		s.hostRules += credentialsRule + "\n"
 	} else {
 		dropIn += "ImportCredential=\n"
 	}

@@ -24,10 +24,15 @@ func TestUserNamespacesAreAllowedWhereTheParserKnowsThem(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := Spec{Raw: test.raw, AppArmor: "deny /a r,"}
+		s := Spec{Raw: test.raw}
 		s.allowUserNamespaces(parser)
-		if !strings.HasPrefix(s.AppArmor, "deny /a r,") || strings.HasSuffix(s.AppArmor, "\nuserns,") != test.want {
-			t.Errorf("%+v: the rules are %q", test, s.AppArmor)
+		var c config
+		err = c.appArmor(s)
+		if text := c.text.String(); err != nil || strings.Contains(text, "lxc.apparmor.raw = userns,\n") != test.want {
+			t.Errorf("%+v: %v; the configuration is\n%s", test, err, text)
+		}
+		if s.AppArmor != "" {
+			t.Errorf("%+v: the container seems to have raw.apparmor=%q, which shuts out restricted clients", test, s.AppArmor)
 		}
 	}
 }

@@ -36,6 +36,9 @@ type Spec struct {
 	Syscalls    Syscalls
 	// AppArmor has rules that are added to the container's profile, if the host has AppArmor.
 	AppArmor string
+	// hostRules has the lines that the start adds for this host's AppArmor. They are no part of RunningSpec, whose AppArmor
+	// counts as access to the host that an administrator has granted.
+	hostRules string
 	// Architecture is the kernel's name for that of the container's programs, such as i686.
 	Architecture string
 	// CgroupVersion is "v1" or "v2" if the container's init works only with that version.
