@@ -5,6 +5,9 @@ import (
 	"os"
 	"strings"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"incusd/internal/base/durable"
 )
 
@@ -39,9 +42,13 @@ func keepAdvertisements() error {
 	if err != nil {
 		return fmt.Errorf("list the interfaces with IPv6: %w", err)
 	}
+	internal, err := internalBridges()
+	if err != nil {
+		return err
+	}
 	for _, link := range links {
 		name := link.Name()
-		if ipv6Setting(name, "accept_ra") != "1" || ipv6Setting(name, "forwarding") != "0" {
+		if ipv6Setting(name, "accept_ra") != "1" || ipv6Setting(name, "forwarding") != "0" || internal[name] {
 			continue
 		}
 		if err := durable.IgnoreMissing(sysctl("net/ipv6/conf/"+name+"/accept_ra", "2")); err != nil {
@@ -51,8 +58,37 @@ func keepAdvertisements() error {
 	return nil
 }
 
-// refuseAdvertisements keeps a container from becoming the host's router. Each interface that the daemon creates on the host
-// needs this, or disableIPv6, before it is up.
+// internalBridges returns the names of the bridges that lead only to containers, such as lxcbr0: all their ports are veths. On
+// a host that is itself a container the uplink is a veth too, so a bridge with an advertised default route is not internal.
+func internalBridges() (map[string]bool, error) {
+	links, err := retryDump(netlink.LinkList)
+	if err != nil {
+		return nil, fmt.Errorf("list the interfaces: %w", err)
+	}
+	advertised, err := retryDump(func() ([]netlink.Route, error) {
+		return netlink.RouteListFiltered(netlink.FAMILY_V6, &netlink.Route{Protocol: unix.RTPROT_RA}, netlink.RT_FILTER_PROTOCOL)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the advertised routes: %w", err)
+	}
+	hasUplink := map[int]bool{}
+	for _, route := range advertised {
+		hasUplink[route.LinkIndex] = true
+	}
+	for _, port := range links {
+		if port.Type() != "veth" {
+			hasUplink[port.Attrs().MasterIndex] = true
+		}
+	}
+	internal := map[string]bool{}
+	for _, link := range links {
+		internal[link.Attrs().Name] = link.Type() == "bridge" && !hasUplink[link.Attrs().Index]
+	}
+	return internal, nil
+}
+
+// refuseAdvertisements keeps a container from becoming the host's router. Each interface of the daemon that containers can
+// reach needs this, or disableIPv6, before it is up.
 func refuseAdvertisements(link string) error {
 	return durable.IgnoreMissing(sysctl("net/ipv6/conf/"+link+"/accept_ra", "0"))
 }

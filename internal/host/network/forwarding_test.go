@@ -88,6 +88,42 @@ func TestHostKeepsItsAdvertisedRouteBesideARoutedBridge(t *testing.T) {
 	}
 }
 
+func TestOnlyABridgeWithAnUplinkKeepsAcceptingAdvertisements(t *testing.T) {
+	withoutForwarding(t)
+	m := newTestManager(t, t.TempDir(), "c1")
+	add := func(link netlink.Link) netlink.Link {
+		must(t, netlink.LinkAdd(link))
+		t.Cleanup(func() { must(t, netlink.LinkDel(link)) })
+		must(t, netlink.LinkSetUp(link))
+		return link
+	}
+	on := func(bridge, port string) netlink.LinkAttrs {
+		master := add(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridge}})
+		return netlink.LinkAttrs{Name: port, MasterIndex: master.Attrs().Index}
+	}
+	add(&netlink.Veth{LinkAttrs: on("inner", "guest0"), PeerName: "guest1"})
+	add(&netlink.Veth{LinkAttrs: on("nested", "up0"), PeerName: "router0"})
+	router, err := linkByName("router0")
+	must(t, err)
+	must(t, netlink.LinkSetUp(router))
+	poll.Require(t, time.Minute, "the host learns its router", poll.True(func() bool {
+		return advertise(router, "fe80::93") == nil && hasRouter(t, "fe80::93")
+	}))
+	pair(t, "wire0", "wire1")
+	wire, err := linkByName("wire0")
+	must(t, err)
+	card := on("outer", "card0")
+	card.ParentIndex = wire.Attrs().Index
+	add(&netlink.Macvlan{LinkAttrs: card})
+
+	create(t, m, bridge("br0", map[string]string{"ipv6.address": "fd42:1::1/64"}))
+	for link, want := range map[string]string{"inner": "1", "nested": "2", "outer": "2"} {
+		if got := ipv6Setting(link, "accept_ra"); got != want {
+			t.Errorf("%s has accept_ra=%s, want %s", link, got, want)
+		}
+	}
+}
+
 func TestRouterDoesNotBeginToAcceptAdvertisements(t *testing.T) {
 	withoutForwarding(t)
 	m := newTestManager(t, t.TempDir(), "c1")
