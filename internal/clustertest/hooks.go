@@ -20,7 +20,7 @@ type Hooks struct {
 	// build, pendingReboot and programSpace are those of the hooks.Machine.
 	build, pendingReboot string
 	programSpace         int64
-	rebootObstacle       string
+	rebootObstacle       func() string
 }
 
 // Set installs a hook, which runs in a goroutine of its own and returns its exit status. nil removes the hook.
@@ -133,8 +133,8 @@ func (h *Hooks) Busy() string {
 	return ""
 }
 
-// SetRebootObstacle sets the result of RebootObstacle.
-func (h *Hooks) SetRebootObstacle(work string) {
+// SetRebootObstacle sets the function that answers RebootObstacle; nil for no obstacle.
+func (h *Hooks) SetRebootObstacle(work func() string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.rebootObstacle = work
@@ -143,6 +143,10 @@ func (h *Hooks) SetRebootObstacle(work string) {
 // RebootObstacle returns the work that a reboot would interrupt.
 func (h *Hooks) RebootObstacle(context.Context) string {
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.rebootObstacle
+	work := h.rebootObstacle
+	h.mu.Unlock()
+	if work == nil {
+		return ""
+	}
+	return work()
 }

@@ -184,6 +184,10 @@ func (s *Service) startHook(ctx context.Context, self *state.Member, r *state.Ro
 // confirm reports whether the step of r is still due, the cluster can spare this member, and no work has begun on it. If
 // not, there may be an objection.
 func (s *Service) confirm(ctx context.Context, r *state.Rollout) (objection report, ok bool, err error) {
+	var hostWork string
+	if r.Step == api.RolloutStepReboot { // logind may take seconds to answer, by which a view would be out of date
+		hostWork = s.cfg.Host.RebootObstacle(ctx)
+	}
 	sv := s.survey(ctx, s.cfg.Store.Local().View)
 	view, err := s.cfg.ReadWithin(ctx, storeTimeout)
 	if err != nil {
@@ -201,10 +205,8 @@ func (s *Service) confirm(ctx context.Context, r *state.Rollout) (objection repo
 	if o := memberObstacle(view.View, now, sv); o.exists() {
 		return waits(o.text), false, nil
 	}
-	if r.Step == api.RolloutStepReboot {
-		if work := s.cfg.Host.RebootObstacle(ctx); work != "" {
-			return waits(work), false, nil
-		}
+	if hostWork != "" {
+		return waits(hostWork), false, nil
 	}
 	objection = s.awaitWork(now)
 	return objection, objection.Outcome == "", nil

@@ -3,6 +3,7 @@ package rollouts_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -225,23 +226,44 @@ func TestRebootWaitsForThePackageManagerOfItsHost(t *testing.T) {
 	const work = `"apt-get" (PID 7) holds the lock of dpkg`
 	withEach(t, 3, map[string]func(*cluster){
 		"which ends": func(c *cluster) {
-			c.host("m2").Hooks.SetRebootObstacle(work)
+			c.host("m2").Hooks.SetRebootObstacle(func() string { return work })
 			c.start(reboot("m2"))
 			c.awaitWaiting(work)
 			c.requireDowned("")
-			c.host("m2").Hooks.SetRebootObstacle("")
+			c.host("m2").Hooks.SetRebootObstacle(nil)
 			c.awaitFinish("m2")
 		},
 		"until the timeout": func(c *cluster) {
-			c.host("m2").Hooks.SetRebootObstacle(work)
+			c.host("m2").Hooks.SetRebootObstacle(func() string { return work })
 			post := reboot("m2")
 			post.Timeout = "15s"
 			c.start(post)
 			c.awaitPause(work)
-			c.host("m2").Hooks.SetRebootObstacle("")
+			c.host("m2").Hooks.SetRebootObstacle(nil)
 			c.Consistently(5*time.Second, "no member reboots", func() error { return fixture.CheckEqual(len(c.downedSoFar()), 0) })
 			c.control(api.RolloutResume)
 			c.awaitFinish("m2")
 		},
 	})
+}
+
+func TestPauseWhileTheHostListsItsInhibitorsPreventsTheReboot(t *testing.T) {
+	paused := func(query int32) func(*cluster) {
+		return func(c *cluster) {
+			var queries atomic.Int32
+			c.host("m2").Hooks.SetRebootObstacle(func() string {
+				if queries.Add(1) == query {
+					time.Sleep(5 * time.Second)
+				}
+				return ""
+			})
+			c.start(reboot("m2"))
+			c.await("asking the host", func(api.Rollout) bool { return queries.Load() == query })
+			c.control(api.RolloutPause)
+			c.Consistently(10*time.Second, "no member reboots", func() error { return fixture.CheckEqual(len(c.downedSoFar()), 0) })
+			c.control(api.RolloutResume)
+			c.awaitFinish("m2")
+		}
+	}
+	withEach(t, 3, map[string]func(*cluster){"before the record of the hook": paused(1), "after it": paused(2)})
 }
