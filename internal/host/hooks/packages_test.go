@@ -42,6 +42,7 @@ func newDebian(t *testing.T) debian {
 	h.write(t, "apt.conf", fmt.Sprintf(`Dir "%[1]s"; Dir::State::status "%[1]s/var/lib/dpkg/status"; Dir::Bin::dpkg "%[1]s/bin/dpkg";
 		DPkg::Inhibit-Shutdown "false"; APT::Sandbox::User "root"; Acquire::Retries "0"; Acquire::http::Proxy "DIRECT";
 		`, h.root))
+	t.Setenv("DPKG_ADMINDIR", h.path("var/lib/dpkg"))
 	t.Setenv("APT_CONFIG", h.path("apt.conf"))
 	t.Setenv("PATH", h.path("bin")+":"+os.Getenv("PATH"))
 	return h
@@ -103,6 +104,28 @@ func TestUpdateKeepsAnEditedConfigurationFile(t *testing.T) {
 	h, _ := withPendingUpdate(t)
 	h.run(updatePackages)
 	h.requireUpdated()
+}
+
+func TestUpdateLeavesTheDaemonAtItsVersion(t *testing.T) {
+	for want, prepare := range map[string]string{
+		"install ok installed 1":      ":",
+		"hold ok installed 1":         "echo incusd hold | dpkg --set-selections",
+		"deinstall ok config-files 1": "dpkg --remove incusd",
+	} {
+		t.Run(want, func(t *testing.T) {
+			h, _ := withPendingUpdate(t)
+			others := h.readLine("repo/Packages")
+			h.run("dpkg", "--install", h.publish("incusd", "1"))
+			h.publish("incusd", "2")
+			h.write(t, "repo/Packages", others+"\n\n"+h.readLine("repo/Packages")+"\n")
+			h.run("sh", "-c", prepare)
+			h.run(updatePackages)
+			h.requireUpdated()
+			if got, _ := h.try("dpkg-query", "--show", "--showformat", "${Status} ${Version}", "incusd"); got != want {
+				t.Errorf("incusd is %q", got)
+			}
+		})
+	}
 }
 
 func TestUpdateCompletesAnInterruptedDpkg(t *testing.T) {
