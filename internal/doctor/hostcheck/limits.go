@@ -15,8 +15,9 @@ import (
 // plannedContainers is the number of containers with systemd for which every host should have room.
 const plannedContainers = 150
 
-// sysctlFile is where a remedy puts its settings. Its name sorts after those of the packages' files.
-const sysctlFile = "/etc/sysctl.d/99-incusd.conf"
+// sysctlFile is where a remedy puts its settings. At a boot the last name wins, and the low value may come from
+// /etc/sysctl.conf, which is linked as 99-sysctl.conf, or from a file without a number.
+const sysctlFile = "/etc/sysctl.d/zz-incusd.conf"
 
 // A kernelLimit is a sysctl that limits each user. Containers share it: their inotify objects count against the host's root,
 // and their keys against the root of the shared ID range.

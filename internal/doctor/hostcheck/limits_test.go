@@ -3,6 +3,7 @@ package hostcheck
 import (
 	"fmt"
 	"os"
+	"path"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -89,6 +90,14 @@ func TestUbuntusRestrictionOfUnconfinedProgramsIsNoted(t *testing.T) {
 		root := withSettings(fstest.MapFS{}, fmt.Sprint("kernel.apparmor_restrict_unprivileged_unconfined=", value))
 		if got := checkUnconfinedRestriction(root); len(got) != want {
 			t.Errorf("with %d: %v", value, got)
+		}
+	}
+}
+
+func TestRemedyOutlastsABoot(t *testing.T) {
+	for _, other := range []string{"30-lxc-inotify.conf", "99-sysctl.conf", "local.conf"} {
+		if path.Base(sysctlFile) <= other {
+			t.Errorf("%s overrides %s", other, sysctlFile)
 		}
 	}
 }
