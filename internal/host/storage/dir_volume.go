@@ -27,10 +27,9 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 		donor := ""
 		if to.Supersedes != "" {
 			donor = ContainerVolume(to.Supersedes).pathIn(root)
-		} else if err := checkCopyFits(ctx, root, source); err != nil {
-			return err
 		}
-		err := durable.WriteBulk(ctx, root, func(ctx context.Context) error { return delta.Clone(ctx, source, target, donor) })
+		spend := reserve.FromContext(ctx).Spend
+		err := durable.WriteBulk(ctx, root, func(ctx context.Context) error { return delta.Clone(ctx, source, target, donor, spend) })
 		if !delta.IsRefused(err) {
 			return err
 		}
@@ -42,27 +41,6 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", source, target)
 		return err
 	})
-}
-
-// checkCopyFits asks the guard of ctx for the room that a copy of a directory takes in the file system at root. It saves the walk
-// if all files of the file system would fit twice.
-func checkCopyFits(ctx context.Context, root, source string) error {
-	guard := reserve.FromContext(ctx)
-	if guard == nil {
-		return nil
-	}
-	resources, err := filesystemResources(root)
-	if err != nil {
-		return err
-	}
-	if free, err := freeSpace(root); err != nil || resources.Space.Used < free/2 {
-		return err
-	}
-	size, err := diskUsage(ctx, source)
-	if err != nil {
-		return err
-	}
-	return guard.Check(int64(size))
 }
 
 // PlanCopy counts on reflinks where the file system may have them.

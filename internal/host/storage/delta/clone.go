@@ -39,15 +39,15 @@ func IsRefused(err error) bool {
 //
 // donor, unless it is "", is a tree on the same file system that nothing modifies either. A file of it that equals the source's
 // in content and metadata is linked instead of copied, so only one of donor and target may ever be modified again. The target
-// never shares an inode with the source.
-func Clone(ctx context.Context, source, target, donor string) error {
+// never shares an inode with the source. spend is Limits.Spend.
+func Clone(ctx context.Context, source, target, donor string, spend func(int64) error) error {
 	if err := os.Mkdir(target, 0o700); err != nil {
 		return err
 	}
-	return clone(ctx, source, target, donor, nil)
+	return clone(ctx, source, target, donor, nil, spend)
 }
 
-func clone(ctx context.Context, source, target, donor string, live *pass) error {
+func clone(ctx context.Context, source, target, donor string, live *pass, spend func(int64) error) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	d, err := dirSet{from: unix.AT_FDCWD, to: unix.AT_FDCWD, donor: unix.AT_FDCWD}.open(source, target, donor)
@@ -55,7 +55,7 @@ func clone(ctx context.Context, source, target, donor string, live *pass) error 
 		return &os.PathError{Op: "copy", Path: source, Err: err}
 	}
 	defer d.close()
-	c := &cloner{ctx: ctx, fail: fail, root: d.to, live: live, links: map[inode]archive.CompactPath{}}
+	c := &cloner{ctx: ctx, fail: fail, root: d.to, live: live, limits: Limits{Spend: spend}, links: map[inode]archive.CompactPath{}}
 	c.idle = make(chan []byte, cloneWorkers-1)
 	for range cap(c.idle) {
 		c.idle <- nil
@@ -72,9 +72,18 @@ type cloner struct {
 	// idle has the buffer of each goroutine that may be started; nil until its first use.
 	idle chan []byte
 
+	charging sync.Mutex // serializes the calls of limits
+	limits   Limits
+
 	mu sync.Mutex
 	// links has the path of the copy of each inode with several names.
 	links map[inode]archive.CompactPath
+}
+
+func (c *cloner) charge(bytes int64) error {
+	c.charging.Lock()
+	defer c.charging.Unlock()
+	return c.limits.Charge(bytes)
 }
 
 // A dirSet has the open directories at one path of the source, the target and the donor.

@@ -155,7 +155,7 @@ func (c *cloner) copyRange(from, to int, at, end int64, buffer []byte) error {
 	for charged := at; at < end && c.ctx.Err() == nil; {
 		if at == charged {
 			charged = min(end, at+copyStep)
-			if err := c.live.charge(max(charged-at, pageSize)); err != nil {
+			if err := c.charge(max(charged-at, pageSize)); err != nil {
 				return err
 			}
 		}

@@ -40,7 +40,7 @@ func TestCloneEqualsItsSourceWhateverTheDonorHas(t *testing.T) {
 			mutate(r, source)
 		}
 		want := describe(t, source)
-		must(t, Clone(t.Context(), source, donor, ""))
+		must(t, Clone(t.Context(), source, donor, "", nil))
 		if got := describe(t, donor); got != want {
 			t.Fatalf("the clone has\n%swant\n%s", got, want)
 		}
@@ -48,7 +48,7 @@ func TestCloneEqualsItsSourceWhateverTheDonorHas(t *testing.T) {
 			mutate(r, donor)
 		}
 		before := describe(t, donor)
-		must(t, Clone(t.Context(), source, target, donor))
+		must(t, Clone(t.Context(), source, target, donor, nil))
 		if got := describe(t, target); got != want || describe(t, donor) != before {
 			t.Fatalf("with the donor\n%sthe clone has\n%swant\n%s", before, got, want)
 		}
@@ -77,13 +77,13 @@ func TestParallelCloneKeepsHardLinksAndDirectoryTimes(t *testing.T) {
 			must(t, os.Link(at(n-1), at(n)))
 		}
 	}
-	must(t, Clone(t.Context(), source, target, ""))
+	must(t, Clone(t.Context(), source, target, "", nil))
 	if got, want := describe(t, target), describe(t, source); got != want {
 		t.Errorf("the clone has\n%swant\n%s", got, want)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := Clone(ctx, source, target+"2", ""); !errors.Is(err, context.Canceled) {
+	if err := Clone(ctx, source, target+"2", "", nil); !errors.Is(err, context.Canceled) {
 		t.Errorf("a canceled clone returns %v", err)
 	}
 }
@@ -96,7 +96,7 @@ func TestCloneComparesTheDonorToItsLastByteAndKeepsAccessTimes(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(dir, "file"), content, 0o644))
 		must(t, os.Chtimes(filepath.Join(dir, "file"), accessed, modified))
 	}
-	must(t, Clone(t.Context(), source, target, donor))
+	must(t, Clone(t.Context(), source, target, donor, nil))
 	var s unix.Stat_t
 	if must(t, unix.Stat(filepath.Join(target, "file"), &s)); !time.Unix(s.Atim.Unix()).Equal(accessed) {
 		t.Errorf("the access time is %v", s.Atim)
@@ -137,7 +137,7 @@ func TestCloneComparesWhatTheDonorHasOnTheDisk(t *testing.T) {
 	for name := range isReused {
 		write(source + "/" + name)
 	}
-	must(t, Clone(t.Context(), source, target, donor))
+	must(t, Clone(t.Context(), source, target, donor, nil))
 	for name, want := range isReused {
 		var s unix.Stat_t
 		must(t, unix.Stat(target+"/"+name, &s))
@@ -150,11 +150,11 @@ func TestCloneComparesWhatTheDonorHasOnTheDisk(t *testing.T) {
 func TestCloneCopiesAFileOfTheDonorThatIsOpenForWriting(t *testing.T) {
 	source, donor, target := t.TempDir(), filepath.Join(t.TempDir(), "donor"), filepath.Join(t.TempDir(), "target")
 	must(t, os.WriteFile(filepath.Join(source, "file"), []byte("then"), 0o644))
-	must(t, Clone(t.Context(), source, donor, ""))
+	must(t, Clone(t.Context(), source, donor, "", nil))
 	writer, err := os.OpenFile(filepath.Join(donor, "file"), os.O_WRONLY, 0)
 	must(t, err)
 	defer writer.Close()
-	must(t, Clone(t.Context(), source, target, donor))
+	must(t, Clone(t.Context(), source, target, donor, nil))
 	_, err = writer.WriteString("late")
 	must(t, err)
 	if got, err := os.ReadFile(filepath.Join(target, "file")); string(got) != "then" {
@@ -167,8 +167,8 @@ func TestCloneSharesNoFileBeyondTheReachOfAbsolutePaths(t *testing.T) {
 	far := strings.Repeat(strings.Repeat("d", 250)+"/", maxSharedPath/250+1)
 	must(t, os.MkdirAll(filepath.Join(source, far), 0o755))
 	must(t, errors.Join(os.WriteFile(filepath.Join(source, "near"), nil, 0o644), os.WriteFile(filepath.Join(source, far, "far"), nil, 0o644)))
-	must(t, Clone(t.Context(), source, donor, ""))
-	must(t, Clone(t.Context(), source, target, donor))
+	must(t, Clone(t.Context(), source, donor, "", nil))
+	must(t, Clone(t.Context(), source, target, donor, nil))
 	var near, distant unix.Stat_t
 	must(t, errors.Join(unix.Stat(filepath.Join(target, "near"), &near), unix.Stat(filepath.Join(target, far, "far"), &distant)))
 	if near.Nlink != 2 || distant.Nlink != 1 {
@@ -199,7 +199,7 @@ func TestFailedBatchLeavesNoFileOpen(t *testing.T) {
 	for _, name := range names {
 		must(t, os.WriteFile(filepath.Join(source, name), []byte(name), 0o644))
 	}
-	must(t, Clone(t.Context(), source, donor, ""))
+	must(t, Clone(t.Context(), source, donor, "", nil))
 	must(t, os.Chtimes(filepath.Join(donor, "older"), time.Time{}, time.Unix(1, 0)))
 	must(t, os.Mkdir(filepath.Join(target, "taken"), 0o755))
 
@@ -238,7 +238,7 @@ func TestFileOfTheDonorThatChangesBeforeItsTurnIsCopied(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			source, donor, target := t.TempDir(), filepath.Join(t.TempDir(), "donor"), t.TempDir()
 			must(t, os.WriteFile(filepath.Join(source, "file"), []byte("then"), 0o644))
-			must(t, Clone(t.Context(), source, donor, ""))
+			must(t, Clone(t.Context(), source, donor, "", nil))
 			d, err := dirSet{from: unix.AT_FDCWD, to: unix.AT_FDCWD, donor: unix.AT_FDCWD}.open(source, target, donor)
 			must(t, err)
 			defer d.close()

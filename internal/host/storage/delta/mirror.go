@@ -33,14 +33,14 @@ func (m *Mirror) Update(ctx context.Context, source, target string, last bool, s
 	if m.copied == nil {
 		m.seed = maphash.MakeSeed()
 	}
-	p := &pass{Mirror: m, spend: spend, next: make(map[uint64]bool, len(m.copied))}
+	p := &pass{Mirror: m, next: make(map[uint64]bool, len(m.copied))}
 	if !last {
 		if !tracksMappedWrites(source) {
 			return 0, nil
 		}
 		p.asOf = time.Now()
 	}
-	err = clone(ctx, source, target, "", p)
+	err = clone(ctx, source, target, "", p, spend)
 	m.copied = p.next
 	return p.postponed, err
 }
@@ -62,7 +62,6 @@ type pass struct {
 	asOf time.Time
 
 	mu        sync.Mutex
-	spend     func(int64) error
 	next      map[uint64]bool
 	postponed int64
 }
@@ -170,13 +169,4 @@ func (p *pass) openFile(dir int, name string, buffer []byte) (f *regularFile, er
 	}
 	f.settled = settled != stamp{}
 	return f, nil
-}
-
-func (p *pass) charge(bytes int64) error {
-	if p == nil {
-		return nil
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.spend(bytes)
 }

@@ -92,7 +92,7 @@ func (c *cloner) reviseRange(from, draft int, at, end int64, buffer []byte) erro
 }
 
 func (c *cloner) writeBlock(fd int, block []byte, at int64) error {
-	if err := c.live.charge(int64(len(block))); err != nil {
+	if err := c.charge(int64(len(block))); err != nil {
 		return err
 	}
 	for len(block) > 0 { // a disk that fills up takes a part, and reports the error for the rest
