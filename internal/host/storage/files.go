@@ -100,8 +100,16 @@ func filesystemResources(path string) (*api.ResourcesStoragePool, error) {
 	unit := uint64(s.Bsize)
 	return &api.ResourcesStoragePool{
 		Space:  api.ResourcesStoragePoolSpace{Used: (s.Blocks - s.Bfree) * unit, Total: s.Blocks * unit},
-		Inodes: api.ResourcesStoragePoolInodes{Used: s.Files - s.Ffree, Total: s.Files},
+		Inodes: inodesOf(&s),
 	}, nil
+}
+
+// inodesOf returns zeros for a file system without a limit. CephFS and vboxsf then report more free inodes than they have in total.
+func inodesOf(s *unix.Statfs_t) api.ResourcesStoragePoolInodes {
+	if s.Ffree > s.Files {
+		return api.ResourcesStoragePoolInodes{}
+	}
+	return api.ResourcesStoragePoolInodes{Used: s.Files - s.Ffree, Total: s.Files}
 }
 
 // freeSpace returns the bytes available at path.

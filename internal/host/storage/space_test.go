@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -196,5 +197,13 @@ func TestPoolSpaceDoesNotWaitForAHangingDisk(t *testing.T) {
 	}
 	if timer.Stop() {
 		close(d.release)
+	}
+}
+
+func TestFileSystemWithoutALimitOnInodesUsesNone(t *testing.T) {
+	for name, s := range map[string]unix.Statfs_t{"btrfs": {}, "CephFS": {Files: 500, Ffree: math.MaxUint64}, "vboxsf": {Files: 1000, Ffree: 1e6}} {
+		if got := inodesOf(&s); got != (api.ResourcesStoragePoolInodes{}) {
+			t.Errorf("%s: got %+v", name, got)
+		}
 	}
 }
