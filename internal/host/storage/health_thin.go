@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -17,6 +18,8 @@ type thinPool struct {
 	damaged bool
 	// data and metadata are the used parts, from 0 to 1.
 	data, metadata float64
+	// size is the space for data, in bytes.
+	size float64
 }
 
 // thinPools returns the thin pools of the stack.
@@ -60,8 +63,9 @@ func parseThinPool(line string) thinPool {
 		return thinPool{name: name}
 	}
 	metadata, data, mode, flags := fields[4], fields[5], fields[7], fields[8:]
+	sectors, _ := strconv.ParseFloat(fields[1], 64)
 	return thinPool{
-		name: name,
+		name: name, size: sectors * 512,
 		// A metadata transaction that fails for lack of space returns the blocks that it had taken.
 		full:    isUsedUp(metadata, 1) || isUsedUp(data, 0) || mode == "out_of_data_space",
 		damaged: mode == "ro" && slices.Contains(flags, "needs_check"),

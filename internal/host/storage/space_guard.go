@@ -41,7 +41,7 @@ func (m *Manager) guardDisks(ctx context.Context, p Pool, inside *reserve.Pool) 
 	return m.reserve.Guard(to)
 }
 
-// exhaustedRatio is the used part of a Resource at which a guard refuses all data.
+// exhaustedRatio is the used part of a Resource at which a guard refuses all data, unless the rest is ample.
 const exhaustedRatio = 0.98
 
 // spaceForGuard is called several times for each megabyte, so only the free space of a file system is measured every time.
@@ -54,7 +54,7 @@ func (m *Manager) spaceForGuard(ctx context.Context, p Pool) (reserve.PoolSpace,
 		result.Free = int64(free)
 	}
 	for _, r := range space.Others {
-		if r.Ratio >= exhaustedRatio {
+		if r.Ratio >= exhaustedRatio && !r.isAmple {
 			result.Exhausted = r.Description
 		}
 	}

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,8 @@ const (
 	// spaceTimeout is how long PoolSpace waits for a measurement. It then returns the previous one, unless that is older than maxSpaceAge.
 	spaceTimeout = 500 * time.Millisecond
 	maxSpaceAge  = time.Minute
+	// ampleInodes and ampleThinData, in bytes, bound the reserves of large pools. ext4 has that many inodes for each GiB.
+	ampleInodes, ampleThinData = 1 << 16, 1 << 30
 )
 
 // Space describes how full a pool is.
@@ -33,6 +36,8 @@ type Resource struct {
 	Remedy string
 	// Ratio is the used part, from 0 to 1.
 	Ratio float64
+	// isAmple is true if enough is left however high Ratio is.
+	isAmple bool
 }
 
 // Size returns the bytes that the pool can store.
@@ -40,8 +45,10 @@ func (s Space) Size() int64 { return s.Used + s.Free }
 
 // Resources returns the space for data, and then the Others.
 func (s Space) Resources() []Resource {
-	data := Resource{"data", "its space", "delete files, snapshots or images, move an instance away, or enlarge the pool or its disk", 0}
-	data.Ratio = ratio(uint64(s.Used), uint64(s.Size()))
+	data := Resource{
+		Name: "data", Description: "its space", Ratio: ratio(uint64(s.Used), uint64(s.Size())),
+		Remedy: "delete files, snapshots or images, move an instance away, or enlarge the pool or its disk",
+	}
 	return append([]Resource{data}, s.Others...)
 }
 
@@ -123,24 +130,28 @@ func (m *Manager) measureSpace(ctx context.Context, p Pool) (Space, error) {
 			return Space{}, err
 		}
 	}
-	space := Space{Used: int64(used), Free: int64(free)}
-	add := func(name, description, remedy string, ratio float64) {
-		if ratio > 0 {
-			space.Others = append(space.Others, Resource{name, description, remedy, ratio})
+	var thin thinPool // the worst values of those below the pool
+	for _, t := range m.proberOf(p).currentStack().thinPools(ctx, m.host.run) {
+		thin.metadata = max(thin.metadata, t.metadata)
+		if t.data > thin.data && !features.FormatsVolumes { // otherwise the thin pool is the pool's space
+			thin.data, thin.size = t.data, t.size
 		}
 	}
-	add("inodes", "its inodes", "delete files or snapshots, or enlarge the file system", ratio(resources.Inodes.Used, resources.Inodes.Total))
-	add("metadata", "its btrfs metadata space", "enlarge the pool, delete snapshots, or run btrfs balance start -dusage=50 "+features.Root,
-		m.kernel.btrfsMetadataRatio(readBtrfsDevices(features.Root)))
-	var data, metadata float64
-	for _, thin := range m.proberOf(p).currentStack().thinPools(ctx, m.host.run) {
-		data, metadata = max(data, thin.data), max(metadata, thin.metadata)
-	}
-	add("thin_metadata", "the metadata space of its thin pool", "run lvextend --poolmetadatasize for the thin pool", metadata)
-	if !features.FormatsVolumes { // otherwise the thin pool is the pool's space
-		add("thin_data", "the thin pool below it", "run lvextend for the thin pool, or fstrim for its volumes", data)
-	}
-	return space, nil
+	inodes := resources.Inodes
+	others := []Resource{{
+		Name: "inodes", Description: "its inodes", Remedy: "delete files or snapshots, or enlarge the file system",
+		Ratio: ratio(inodes.Used, inodes.Total), isAmple: inodes.Total-inodes.Used > ampleInodes,
+	}, {
+		Name: "metadata", Description: "its btrfs metadata space", Ratio: m.kernel.btrfsMetadataRatio(readBtrfsDevices(features.Root)),
+		Remedy: "enlarge the pool, delete snapshots, or run btrfs balance start -dusage=50 " + features.Root,
+	}, {
+		Name: "thin_metadata", Description: "the metadata space of its thin pool", Ratio: thin.metadata,
+		Remedy: "run lvextend --poolmetadatasize for the thin pool",
+	}, {
+		Name: "thin_data", Description: "the thin pool below it", Remedy: "run lvextend for the thin pool, or fstrim for its volumes",
+		Ratio: thin.data, isAmple: (1-thin.data)*thin.size > ampleThinData,
+	}}
+	return Space{Used: int64(used), Free: int64(free), Others: slices.DeleteFunc(others, func(r Resource) bool { return r.Ratio == 0 })}, nil
 }
 
 // btrfsMetadataRatio returns the used part of the metadata chunks that a btrfs has or can still allocate. It returns 0 for another

@@ -148,28 +148,57 @@ func TestMetadataOfBtrfsIncludeTheUnallocatedSpace(t *testing.T) {
 }
 
 func TestThinPoolBelowAPoolIsMeasuredAndGuarded(t *testing.T) {
-	for blocks, want := range map[string]struct{ ratios, refusal string }{
-		"91/100 10/100": {"thin_metadata=0.91 thin_data=0.1", ""},
-		"98/100 10/100": {"thin_metadata=0.98 thin_data=0.1", "the metadata space of its thin pool"},
-		"10/100 99/100": {"thin_metadata=0.1 thin_data=0.99", "the thin pool below it"},
+	for status, want := range map[string]struct{ ratios, refusal string }{
+		"409600 thin-pool 1 91/100 10/100":     {"thin_metadata=0.91 thin_data=0.1", ""},
+		"409600 thin-pool 1 98/100 10/100":     {"thin_metadata=0.98 thin_data=0.1", "the metadata space of its thin pool"},
+		"409600 thin-pool 1 10/100 99/100":     {"thin_metadata=0.1 thin_data=0.99", "the thin pool below it"},
+		"2147483648 thin-pool 1 10/100 99/100": {"thin_metadata=0.1 thin_data=0.99", ""}, // 10 GiB are free
 	} {
 		m, _ := newTestManager(t)
 		p := createPool(t, m, smallPool("dir"))
 		m.host.run = func(context.Context, string, ...string) (string, error) {
-			return "vg-thin-tpool: 0 409600 thin-pool 1 " + blocks + " - rw discard_passdown queue_if_no_space - 256\n", nil
+			return "vg-thin-tpool: 0 " + status + " - rw discard_passdown queue_if_no_space - 256\n", nil
 		}
 		m.proberOf(p).stack = thinStack(t)
 		space, err := m.measureSpace(t.Context(), p)
 		must(t, err)
 		got := strings.Join(collect.Map(space.Others, func(r Resource) string { return fmt.Sprint(r.Name, "=", r.Ratio) }), " ")
 		if !strings.HasSuffix(got, want.ratios) {
-			t.Errorf("%s: got %s", blocks, got)
+			t.Errorf("%s: got %s", status, got)
 		}
 		guard := m.Guard(t.Context(), p)
 		if err := guard.Spend(1); want.refusal == "" {
 			must(t, err)
 		} else {
 			requireError(t, err, api.DiskFull, want.refusal)
+		}
+		guard.Close()
+	}
+}
+
+// A reportingDriver reports resources for its pools, or fails if that is nil.
+type reportingDriver struct {
+	driver
+	resources *api.ResourcesStoragePool
+	calls     int
+}
+
+func (d *reportingDriver) PoolResources(context.Context, Pool) (*api.ResourcesStoragePool, error) {
+	d.calls++
+	if d.resources == nil {
+		return nil, errInjected
+	}
+	return d.resources, nil
+}
+
+func TestReserveOfInodesIsBounded(t *testing.T) {
+	for total, want := range map[uint64]error{1e6: api.DiskFull, 1e8: nil} {
+		m, _ := newTestManager(t)
+		p, inodes := createPool(t, m, smallPool("dir")), api.ResourcesStoragePoolInodes{Used: total / 100 * 99, Total: total}
+		m.drivers["dir"] = &reportingDriver{driver: m.drivers["dir"], resources: &api.ResourcesStoragePool{Inodes: inodes}}
+		guard := m.Guard(t.Context(), p)
+		if err := guard.Spend(1); !errors.Is(err, want) {
+			t.Errorf("with %+v: got %v", inodes, err)
 		}
 		guard.Close()
 	}
