@@ -70,15 +70,17 @@ type spaceCache struct {
 
 type measuredSpace struct {
 	Space
-	at time.Time
+	// err is kept too, or a guard would run a failing tool several times for each megabyte.
+	err error
+	at  time.Time
 }
 
 func (c *spaceCache) invalidate() { c.outdated.Store(true) }
 
-// within returns the latest measurement, unless it is older than age.
-func (c *spaceCache) within(age time.Duration) (space Space, known bool) {
-	if latest := c.latest.Load(); latest != nil && time.Since(latest.at) < age {
-		return latest.Space, true
+// last returns the latest measurement, unless it has failed or is older than maxSpaceAge.
+func (c *spaceCache) last() (space Space, known bool) {
+	if latest := c.latest.Load(); latest != nil && time.Since(latest.at) < maxSpaceAge {
+		return latest.Space, latest.err == nil
 	}
 	return Space{}, false
 }
@@ -101,21 +103,23 @@ func (m *Manager) PoolSpace(ctx context.Context, p Pool) (space Space, known boo
 	case <-time.After(spaceTimeout):
 	case <-ctx.Done():
 	}
-	return cache.within(maxSpaceAge)
+	return cache.last()
 }
 
 // recentSpace returns the space of a pool that is present, as of spaceValidity ago at most.
 func (m *Manager) recentSpace(ctx context.Context, p Pool) (Space, error) {
 	cache := &m.proberOf(p).space
 	outdated := cache.outdated.Swap(false)
-	if space, known := cache.within(spaceValidity); known && !outdated {
-		return space, nil
+	latest := cache.latest.Load()
+	if outdated || latest == nil || time.Since(latest.at) >= spaceValidity {
+		space, err := m.measureSpace(ctx, p)
+		if ctx.Err() != nil { // a failure then says nothing about the pool
+			return space, err
+		}
+		latest = &measuredSpace{space, err, time.Now()}
+		cache.latest.Store(latest)
 	}
-	space, err := m.measureSpace(ctx, p)
-	if err == nil {
-		cache.latest.Store(&measuredSpace{space, time.Now()})
-	}
-	return space, err
+	return latest.Space, latest.err
 }
 
 func (m *Manager) measureSpace(ctx context.Context, p Pool) (Space, error) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -201,6 +202,20 @@ func TestReserveOfInodesIsBounded(t *testing.T) {
 			t.Errorf("with %+v: got %v", inodes, err)
 		}
 		guard.Close()
+	}
+}
+
+func TestGuardDoesNotRepeatAFailedMeasurementForEachWrite(t *testing.T) {
+	m, _ := newTestManager(t)
+	p, d := createPool(t, m, smallPool("dir")), &reportingDriver{driver: m.drivers["dir"]}
+	m.drivers["dir"] = d
+	synctest.Test(t, func(t *testing.T) {
+		guard := m.Guard(t.Context(), p)
+		defer guard.Close()
+		must(t, errors.Join(guard.Spend(mebibyte), guard.Spend(mebibyte)))
+	})
+	if d.calls != 1 {
+		t.Errorf("the pool was measured %d times", d.calls)
 	}
 }
 

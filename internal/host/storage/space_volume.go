@@ -38,7 +38,7 @@ func (m *Manager) VolumeSpace(ctx context.Context, p Pool, v Volume) (space Volu
 	if used < 0 {
 		used, _ = m.estimates.request(p, v)
 	}
-	pool, hasPool := m.proberOf(p).space.within(maxSpaceAge)
+	pool, hasPool := m.proberOf(p).space.last()
 	if used < 0 || limit == 0 && !hasPool {
 		return space, false
 	}
