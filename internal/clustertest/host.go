@@ -160,6 +160,9 @@ func (*Hardware) PoolSpace(context.Context, storage.Pool) (space storage.Space, 
 // EstimateUsage knows no volume.
 func (*Hardware) EstimateUsage(context.Context, storage.Pool, storage.Volume) int64 { return -1 }
 
+// EstimateChain knows no checkpoint.
+func (*Hardware) EstimateChain(context.Context, storage.Pool, string) int64 { return -1 }
+
 // Maintain returns at once.
 func (*Hardware) Maintain(context.Context, func() []storage.Pool) {}
 

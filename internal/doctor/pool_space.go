@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/storage"
 	"incusd/internal/shared/textfmt"
@@ -30,7 +31,7 @@ const (
 type SpaceMeter interface {
 	PoolSpace(ctx context.Context, p storage.Pool) (space storage.Space, known bool)
 	EstimateUsage(ctx context.Context, p storage.Pool, v storage.Volume) int64
-	LatestCheckpoints(ctx context.Context, p storage.Pool, prefix string) ([]storage.Volume, error)
+	EstimateChain(ctx context.Context, p storage.Pool, chain string) int64
 }
 
 // PoolSpaces observes how full this member's pools are.
@@ -74,7 +75,7 @@ func (s *PoolSpaces) Problems(ctx context.Context, view *state.View, member stri
 		}
 		cause := fmt.Sprintf("the storage pool %q is nearly full: it has used %d%% of %s (%s of %s free)", pool.Name,
 			int(100*fullest.Ratio), fullest.Description, textfmt.DecimalSize(space.Free), textfmt.DecimalSize(space.Size()))
-		if users := s.largestUsers(ctx, pool, s.usersOf(ctx, view, member, pool)); len(users) > 0 {
+		if users := largest(s.usersOf(ctx, view, member, pool)); len(users) > 0 {
 			cause += ". Its largest users, without their snapshots: " + strings.Join(users, ", ")
 		}
 		s.reported = append(s.reported, pool.ID)
@@ -85,18 +86,22 @@ func (s *PoolSpaces) Problems(ctx context.Context, view *state.View, member stri
 	return problems
 }
 
-// usersOf returns the volumes of the instances, custom volumes and replicas in a pool of a member, by their description.
-func (s *PoolSpaces) usersOf(ctx context.Context, view *state.View, member string, pool storage.Pool) map[string][]storage.Volume {
-	users := map[string][]storage.Volume{}
-	add := func(kind, project, name string, v storage.Volume) {
+// usersOf returns the bytes of the instances, custom volumes and replicas in a pool of a member, by their description.
+func (s *PoolSpaces) usersOf(ctx context.Context, view *state.View, member string, pool storage.Pool) map[string]int64 {
+	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
+	defer cancel()
+	sizes := map[string]int64{}
+	add := func(kind, project, name string, used int64) {
 		if project != api.DefaultProject {
 			name = project + "/" + name
 		}
-		users[kind+" "+name] = append(users[kind+" "+name], v)
+		if used > 0 {
+			sizes[kind+" "+name] += used
+		}
 	}
 	for _, i := range view.InstancesOn(member) {
 		if _, devices := view.Expand(i); state.RootPool(devices) == pool.Name {
-			add("instance", i.Project, i.Name, storage.ContainerVolume(i.Root()))
+			add("instance", i.Project, i.Name, s.Meter.EstimateUsage(ctx, pool, storage.ContainerVolume(i.Root())))
 		}
 	}
 	for _, row := range view.Entities(state.EntityVolume) {
@@ -104,38 +109,24 @@ func (s *PoolSpaces) usersOf(ctx context.Context, view *state.View, member strin
 			continue
 		}
 		if _, volume, err := s.LocalVolume(row); err == nil {
-			add("volume", row.Project, row.Name, volume)
+			add("volume", row.Project, row.Name, s.Meter.EstimateUsage(ctx, pool, volume))
 		}
 	}
-	checkpoints, _ := s.Meter.LatestCheckpoints(ctx, pool, state.ReplicaChainPrefix) // the other users are still worth naming
 	for _, r := range view.ReplicationsOn(member) {
 		i, _ := view.Instance(r.Instance)
 		for _, v := range r.Volumes {
-			chain := state.ReplicaChain(r.Instance, v.Parent)
-			n := slices.IndexFunc(checkpoints, func(c storage.Volume) bool { return strings.Contains(c.ID, chain) })
-			if n >= 0 && r.Owner != member {
-				add("replica of", i.Project, i.Name, checkpoints[n])
+			if v.Pool == pool.Name && r.Owner != member {
+				add("replica of", i.Project, i.Name, s.Meter.EstimateChain(ctx, pool, state.ReplicaChain(r.Instance, v.Parent)))
 			}
 		}
 	}
-	return users
+	return sizes
 }
 
-// largestUsers describes the users that take the most space, the largest first.
-func (s *PoolSpaces) largestUsers(ctx context.Context, pool storage.Pool, users map[string][]storage.Volume) (largest []string) {
-	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
-	defer cancel()
-	sizes := map[string]int64{}
-	for name, volumes := range users {
-		for _, v := range volumes {
-			if used := s.Meter.EstimateUsage(ctx, pool, v); used > 0 {
-				sizes[name] += used
-			}
-		}
-	}
+// largest describes the users that take the most space, the largest first.
+func largest(sizes map[string]int64) []string {
 	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
-	for _, name := range names[:min(len(names), maxUsers)] {
-		largest = append(largest, fmt.Sprintf("%s (%s)", name, textfmt.DecimalSize(sizes[name])))
-	}
-	return largest
+	return collect.Map(names[:min(len(names), maxUsers)], func(name string) string {
+		return fmt.Sprintf("%s (%s)", name, textfmt.DecimalSize(sizes[name]))
+	})
 }

@@ -128,6 +128,9 @@ func TestSpaceOfPoolsAndVolumesIsKnownWithoutQuotas(t *testing.T) {
 		if used/mebibyte != payloadFiles*payloadFile/mebibyte {
 			b.Errorf("the volume uses %d bytes", used)
 		}
+		if got := b.m.EstimateChain(ctx, b.pool, "missing"); got != -1 {
+			b.Errorf("a chain without checkpoints uses %d bytes", got)
+		}
 		if got, _ := b.m.VolumeSpace(ctx, b.pool, v); got != (VolumeSpace{used + pool.Free, pool.Free, pool.Free}) {
 			b.Errorf("got %+v for %d bytes in a pool with %d free", got, used, pool.Free)
 		}

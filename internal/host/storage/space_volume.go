@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -64,6 +65,11 @@ func (m *Manager) EstimateUsage(ctx context.Context, p Pool, v Volume) int64 {
 	return used
 }
 
+// EstimateChain is EstimateUsage for the latest checkpoint of a chain.
+func (m *Manager) EstimateChain(ctx context.Context, p Pool, chain string) int64 {
+	return m.EstimateUsage(ctx, p, SnapshotVolume(checkpointPrefix+chain))
+}
+
 // estimates has the usage of the volumes that callers have asked about. An estimate may read every directory of its volume, so
 // Maintain computes one at a time.
 type estimates struct {
@@ -86,14 +92,10 @@ type estimate struct {
 
 // request returns the latest estimate of a volume, and queues a new one if that is due. It does not block.
 func (s *estimates) request(p Pool, v Volume) (used int64, done <-chan struct{}) {
-	key := volumeLockKey(p, v)
-	if chain, _ := splitCheckpointID(v.ID); chain != "" { // each round has another checkpoint
-		key = volumeLockKey(p, SnapshotVolume(chain))
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.all, func(_ string, e *estimate) bool { return time.Since(e.requested) > estimateMemory })
-	e := collect.Entry(&s.all, key)
+	e := collect.Entry(&s.all, volumeLockKey(p, v))
 	if e.done == nil {
 		e.used, e.done = -1, make(chan struct{})
 		close(e.done)
@@ -135,12 +137,16 @@ func (m *Manager) runEstimates(ctx context.Context) {
 func (m *Manager) computeUsage(ctx context.Context, p Pool, v Volume) int64 {
 	ctx, cancel := context.WithTimeout(ctx, estimateTimeout)
 	defer cancel()
+	if chain, ok := strings.CutPrefix(v.ID, checkpointPrefix); ok && v.Kind == KindSnapshot {
+		found, _ := m.ReadChain(ctx, p, chain)
+		v.ID = found.Latest // VolumeUsage refuses ""
+	}
 	used, _, err := m.VolumeUsage(ctx, p, v)
 	if err != nil {
 		return -1
 	}
 	root := m.features(p).Root
-	if used >= 0 || root == "" {
+	if root == "" || used >= 0 && v.Kind != KindSnapshot { // a pool counts only the data that a snapshot does not share
 		return used
 	}
 	defer m.background.begin(p.Name, func(error) { cancel() })()
