@@ -31,7 +31,8 @@ func (d *Daemon) buildObservers() {
 			hostProblems = nil
 		}
 		nearlyFull := spaces().Problems(ctx, d.current.Local().View, id)
-		return slices.Concat(hostProblems, nearlyFull, d.poolProblems(), d.listenerProblems(), d.subnetProblems(ctx))
+		// The first problem of a pool becomes its warning, and a failing write matters more than the lack of space.
+		return slices.Concat(hostProblems, d.poolProblems(), nearlyFull, d.listenerProblems(), d.subnetProblems(ctx))
 	})
 	own := &doctor.Reporter{
 		Process: d.process, Begun: d.begun, Dir: d.cfg.Paths.Dir, Store: d.current.Store,

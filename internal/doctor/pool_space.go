@@ -12,6 +12,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/doctor/findings"
 	"incusd/internal/host/storage"
 	"incusd/internal/shared/textfmt"
@@ -76,7 +77,7 @@ func (s *PoolSpaces) Problems(ctx context.Context, view *state.View, member stri
 		cause := fmt.Sprintf("the storage pool %q is nearly full: it has used %d%% of %s (%s of %s free)", pool.Name,
 			int(100*fullest.Ratio), fullest.Description, textfmt.DecimalSize(space.Free), textfmt.DecimalSize(space.Size()))
 		if users := largest(s.usersOf(ctx, view, member, pool)); len(users) > 0 {
-			cause += ". Its largest users, without their snapshots: " + strings.Join(users, ", ")
+			cause += warnings.LargestUsers + strings.Join(users, ", ")
 		}
 		s.reported = append(s.reported, pool.ID)
 		problems = append(problems, api.HostProblem{

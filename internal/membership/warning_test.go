@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"incusd/api"
+	"incusd/internal/controller/warnings"
 	"incusd/internal/state"
 	"incusd/internal/trust"
 )
@@ -232,6 +233,9 @@ func TestAcknowledgedWarningIsNewAgainForAnotherCause(t *testing.T) {
 	b := newFixture(t)
 	for _, step := range []struct{ message, status string }{
 		{"is slow: 2.5 s", api.WarningNew}, {"is slow: 3 s", api.WarningAcknowledged}, {"is full", api.WarningNew},
+		{"is nearly full; enlarge it", api.WarningNew},
+		{"is nearly full" + warnings.LargestUsers + "instance db (2GB), instance web (1GB); enlarge it", api.WarningAcknowledged},
+		{"is nearly full" + warnings.LargestUsers + "instance web (3GB), instance db (2GB); enlarge it", api.WarningAcknowledged},
 	} {
 		seen := []state.Problem{{Type: state.WarnPoolDegraded, Severity: api.WarningModerate, Message: step.message}}
 		if report := compareWarnings(b.tables.View(), seen, time.Now()); report != nil {
