@@ -339,3 +339,20 @@ func TestRoundThatDoesNotFitIsRepeatedSeldomAndEndsTheProtection(t *testing.T) {
 		c.awaitHolder(c.holder)
 	})
 }
+
+func TestOneFullMomentOfTheHolderDoesNotEndTheProtection(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c := newFailoverCluster(t, 1)
+		var attempts atomic.Int64
+		c.holder.Containers.FailOn(func(action, _ string) error {
+			if action == "receive" && attempts.Add(1) == 1 {
+				return errPoolFull
+			}
+			return nil
+		})
+		c.within(3*time.Minute, "a round fails", func() bool { return attempts.Load() > 0 })
+		c.Consistently(90*time.Second, "the holder is ready", func() error {
+			return fixture.CheckEqual(c.third.View().HolderObstacle(c.replication(c.id)), "")
+		})
+	})
+}

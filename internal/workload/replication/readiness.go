@@ -49,7 +49,7 @@ type ReadinessCall struct {
 
 // A roundFailure describes the latest rounds of an instance that have failed on this member as their receiver.
 type roundFailure struct {
-	// confirmed is false after a single failure that may have been an accident. A lack of space is none.
+	// confirmed is false after a single failure that may have been an accident, if the next round follows soon.
 	confirmed bool
 	reason    string
 	until     time.Time
@@ -221,7 +221,7 @@ func (s *Service) recordReceived(ctx context.Context, instance string, err error
 	case ctx.Err() == nil && !link.IsPeerFailure(err):
 		_, isRepeated := s.failures[instance]
 		s.failures[instance] = roundFailure{
-			confirmed: isRepeated || errors.Is(err, api.DiskFull), reason: api.AsError(err).Message,
+			confirmed: isRepeated || fullDelay(err, took) > maxRetryDelay, reason: api.AsError(err).Message,
 			until: time.Now().Add(failureMemory + fullDelay(err, took) + took),
 		}
 	}
