@@ -183,9 +183,9 @@ func TestMemberThatCannotKillAContainerStaysEvacuated(t *testing.T) {
 		c.launch("db", "m2")
 		c.m2.Containers.Unkillable.Store(true)
 		_, err := c.maintain(c.m1, "evacuate", "m2", api.EvacuationForceStop)
-		c.m2.Containers.Unkillable.Store(false)
 		fixture.RequireMentions(t, err, `has not been able to stop "db"`)
 		c.want(c.m2, "evacuated: db*")
+		c.m2.Containers.Unkillable.Store(false)
 		c.EventuallyWithin(2*time.Minute, "db has stopped", poll.True(func() bool { return len(c.m2.Containers.Running()) == 0 }))
 	})
 }
