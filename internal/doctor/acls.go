@@ -12,9 +12,9 @@ import (
 
 // aclBypassesOf returns one bypass for each proxy device that has any.
 func aclBypassesOf(view *state.View) (all []findings.ACLBypass) {
-	for _, i := range view.Instances("") {
+	for i, bypasses := range view.AllRelayBypasses() {
 		last := ""
-		for _, b := range view.RelayBypasses(i) {
+		for _, b := range bypasses {
 			if b.Device != last {
 				cause, next := b.Describe(i)
 				all = append(all, findings.ACLBypass{Cause: cause, Next: next})

@@ -19,11 +19,15 @@ import (
 // Only one member translates the port of a proxy device with NAT, or of a forward that is not cluster-wide. A container on another
 // member passes the NAT of its network on the way there, and arrives with its member's address. So such a port cannot lead to a
 // service for which an ACL distinguishes the containers behind NAT from their members.
+//
+// On an ordinary bridge, the forwards of all members count, because no rule may block the failover that brings a NIC to one of them.
 
 // A memberPort is a service of a NIC that is published at an address of one member.
 type memberPort struct {
 	kind           bypassKind
 	device, listen string
+	// onlyOn is the ID of the member on which the NIC must be for the port to reach it; empty for any member.
+	onlyOn string
 	// service has the protocol and the ports in the container, and an address of the IP version.
 	service proxyaddr.Address
 }
@@ -41,6 +45,9 @@ func (b RelayBypass) describeAtMember(i *Instance) (cause, next string) {
 	cause = fmt.Sprintf("%s instance %q in project %q listens on one member's own address, ", port, i.Name, i.Project) +
 		"where containers of other members arrive with their member's address, " +
 		fmt.Sprintf("and bypass the rule of network ACL %q for the source %.80q", b.ACL, b.rule.Source)
+	if b.onlyOn != "" && b.onlyOn != i.MemberID {
+		cause += ", once the instance moves to the member of that forward"
+	}
 	return cause, next
 }
 
@@ -62,6 +69,10 @@ type forwardedService struct {
 	service proxyaddr.Address
 }
 
+func (s forwardedService) portOf(bridge *Entity, nic string, kind bypassKind) memberPort {
+	return memberPort{kind, nic, s.forward.Listen, keyIf(!bridge.IsOverlay(), s.forward.MemberID), s.service}
+}
+
 func newBypassFinder(v *View) *bypassFinder {
 	subnets := func() []natSubnet { return natSubnets(v.txn) }
 	return &bypassFinder{view: v, hosts: sync.OnceValue(v.containerHosts), subnets: sync.OnceValue(subnets)}
@@ -80,7 +91,7 @@ func (f *bypassFinder) memberBypasses(i *Instance, devices map[string]map[string
 		}
 		for _, port := range f.memberPorts(i, devices, nic, bridge) {
 			for _, b := range policy.rulesOnClients(port.service, f.behindNAT(bridge, port.service.IP)) {
-				b.kind, b.Device, b.listen = port.kind, port.device, port.listen
+				b.kind, b.Device, b.listen, b.onlyOn = port.kind, port.device, port.listen, port.onlyOn
 				all = append(all, b)
 			}
 		}
@@ -101,7 +112,7 @@ func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]st
 			own = append(own, known.Address)
 		}
 		if !bridge.IsOverlay() {
-			all = append(all, f.leasedPorts(i.MemberID, bridge, known, family, devices[nic])...)
+			all = append(all, f.leasedPorts(bridge, known, family, devices[nic])...)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(devices)) {
@@ -110,14 +121,12 @@ func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]st
 			continue
 		}
 		if connect, err := proxyaddr.Parse(device["connect"]); err == nil && (connect.IP.IsUnspecified() || slices.Contains(own, connect.IP)) {
-			all = append(all, memberPort{byNATProxy, name, device["listen"], connect})
+			all = append(all, memberPort{kind: byNATProxy, device: name, listen: device["listen"], service: connect})
 		}
 	}
 	for _, address := range own {
 		for _, t := range f.targetsOn(bridge)[address] {
-			if bridge.IsOverlay() || t.forward.MemberID == i.MemberID {
-				all = append(all, memberPort{byForward, nic, t.forward.Listen, t.service})
-			}
+			all = append(all, t.portOf(bridge, nic, byForward))
 		}
 	}
 	return all
@@ -125,21 +134,21 @@ func (f *bypassFinder) memberPorts(i *Instance, devices map[string]map[string]st
 
 // leasedPorts returns the forwards to the lease of a NIC on an ordinary bridge. A NIC without a configured address also gets those
 // to an address that no NIC is known to have had, such as a DHCPv6 lease or one that a guest has chosen.
-func (f *bypassFinder) leasedPorts(member string, bridge *Entity, nic BridgedNIC, of family, device map[string]string) (all []memberPort) {
+func (f *bypassFinder) leasedPorts(bridge *Entity, nic BridgedNIC, of family, device map[string]string) (all []memberPort) {
 	targets := f.targetsOn(bridge)
 	for _, address := range slices.SortedFunc(maps.Keys(targets), netip.Addr.Compare) {
 		for _, t := range targets[address] {
-			if t.forward.MemberID != member || address.Is4() != (of == ipv4) || address == nic.Address {
+			if address.Is4() != (of == ipv4) || address == nic.Address {
 				continue
 			}
 			lessee, isLeased := t.forward.Lessees[address.String()]
 			_, isReserved := t.forward.Reserved[address.String()]
 			switch {
 			case isLeased && lessee == nic.HWAddr:
-				all = append(all, memberPort{byForward, nic.Device, t.forward.Listen, t.service})
+				all = append(all, t.portOf(bridge, nic.Device, byForward))
 			case isLeased || isReserved || device[string(of)+".address"] != "" || !f.view.Has(FeatureLeasedTargets):
-			case !f.isConfigured(bridge, member, address):
-				all = append(all, memberPort{byUnknownTarget, nic.Device, t.forward.Listen, t.service})
+			case !f.isConfigured(bridge, t.forward.MemberID, address):
+				all = append(all, t.portOf(bridge, nic.Device, byUnknownTarget))
 			}
 		}
 	}
@@ -157,7 +166,7 @@ func (f *bypassFinder) isConfigured(bridge *Entity, member string, address netip
 		}
 		collect.Put(&f.configured, member, known)
 	}
-	return f.configured[member][bridgeAddress{bridge.ID, member, address.String()}]
+	return f.configured[member][bridgeAddress{bridge.ID, keyIf(asOverlay(bridge) == nil, member), address.String()}]
 }
 
 // targetsOn returns the services on a bridge that forwards of one member lead to, by address.

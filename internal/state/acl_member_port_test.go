@@ -93,11 +93,12 @@ func withLeasingContainers(t *testing.T) *world {
 func TestForwardToALeaseIsRefusedBesideARuleOfItsLessee(t *testing.T) {
 	const rule = "action=reject source=10.0.0.0/24"
 	for name, c := range map[string]struct{ member, target, lessee, refusal string }{
-		"the lease of the container":     {"id1", "10.0.0.51", macOf(1), `forward 192.0.2.50 to instance "c1"`},
-		"the lease of its neighbor":      {"id1", "10.0.0.52", macOf(2), ""},
-		"a neighbor's static address":    {"id1", "10.0.0.3", "", ""},
-		"an address of no known NIC":     {"id1", "10.0.0.99", "", `unknown NIC that may belong to instance "c1"`},
-		"the bridge of the other member": {"id2", "10.0.0.51", "", ""},
+		"the lease of the container":    {"id1", "10.0.0.51", macOf(1), `forward 192.0.2.50 to instance "c1"`},
+		"the lease of its neighbor":     {"id1", "10.0.0.52", macOf(2), ""},
+		"a neighbor's static address":   {"id1", "10.0.0.3", "", ""},
+		"an address of no known NIC":    {"id1", "10.0.0.99", "", `unknown NIC that may belong to instance "c1"`},
+		"its lease on the other member": {"id2", "10.0.0.51", macOf(1), `forward 192.0.2.50 to instance "c1"`},
+		"no known NIC of the other one": {"id2", "10.0.0.99", "", `unknown NIC that may belong to instance "c1"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			create := ForwardCreate{forwardOf(c.member, "192.0.2.50", "tcp 80 "+c.target)}
@@ -116,6 +117,33 @@ func TestForwardToALeaseIsRefusedBesideARuleOfItsLessee(t *testing.T) {
 			forwardFirst.rejectedWith(c.refusal, ACLs.Command("update"), forwardFirst.ingressUpdate(rule))
 		})
 	}
+}
+
+func TestForwardCountsWhileItsContainerIsOnAnotherMember(t *testing.T) {
+	for name, hasTwin := range map[string]bool{"nobody has the address there": false, "another NIC has it there": true} {
+		t.Run(name, func(t *testing.T) {
+			w := withOverlay(t, "bridge.mode=", "ipv4.nat=true")
+			w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf("action=reject source=10.0.0.0/24")})
+			w.launchOnBridge(1, "id2", "ipv4.address=10.0.0.9")
+			if hasTwin {
+				w.launchOnBridge(2, "id1", "ipv4.address=10.0.0.9")
+			}
+			w.forward("id1", "192.0.2.50", "tcp 80 10.0.0.9")
+			attach := w.editDevices("i1", func(devices map[string]map[string]string) {
+				devices["eth0"] = nicOf(ACLsKey+"=web", "ipv4.address=10.0.0.9")
+			})
+			w.rejectedWith("once the instance moves to the member of that forward", KindInstanceUpdate, attach)
+		})
+	}
+}
+
+func TestConversionOfAnOverlayKnowsTheTargetsOfItsForwards(t *testing.T) {
+	w := withOverlay(t, "ipv4.nat=true")
+	w.must(ACLs.Command("create"), ObjectCreate[ACL]{ingressOf("action=reject source=10.0.0.0/24")})
+	w.launchOnBridge(1, "id2", ACLsKey+"=web")
+	w.launchOnBridge(2, "id1", "ipv4.address=10.0.0.9")
+	w.forward("id1", "192.0.2.50", "tcp 80 10.0.0.9")
+	w.must(KindEntityUpdate, w.bridgeUpdate("bridge.mode=standard"))
 }
 
 func TestUnknownTargetBlocksNoNewContainer(t *testing.T) {

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -23,6 +24,14 @@ type RelayBypass struct {
 	// listen and rule tell an existing bypass from a new one. The rule has neither state nor description.
 	listen string
 	rule   api.NetworkACLRule
+	// onlyOn is as in memberPort.
+	onlyOn string
+}
+
+// isSame ignores onlyOn, which the conversion of a bridge changes.
+func (b RelayBypass) isSame(other RelayBypass) bool {
+	other.onlyOn = b.onlyOn
+	return b == other
 }
 
 type bypassKind int
@@ -49,6 +58,18 @@ func (b RelayBypass) Describe(i *Instance) (cause, next string) {
 
 // RelayBypasses returns the bypasses of an instance, by device.
 func (v *View) RelayBypasses(i *Instance) []RelayBypass { return newBypassFinder(v).bypasses(i) }
+
+// AllRelayBypasses returns each instance with its bypasses.
+func (v *View) AllRelayBypasses() iter.Seq2[*Instance, []RelayBypass] {
+	return func(yield func(*Instance, []RelayBypass) bool) {
+		finder := newBypassFinder(v)
+		for _, i := range v.Instances("") {
+			if !yield(i, finder.bypasses(i)) {
+				return
+			}
+		}
+	}
+}
 
 func (f *bypassFinder) bypasses(i *Instance) (all []RelayBypass) {
 	if i.Phase == InstanceDeleting {
@@ -189,7 +210,7 @@ func (tx *transaction) permitRelays(i *Instance, before, after *bypassFinder) er
 		had, returns = before.bypasses(former), former.MemberID != i.MemberID
 	}
 	for _, b := range has {
-		if slices.Contains(had, b) || slices.Contains(tx.keptRelays, b.Device) || returns && (b.kind == byForward || b.kind == byUnknownTarget) {
+		if slices.ContainsFunc(had, b.isSame) || slices.Contains(tx.keptRelays, b.Device) || returns && (b.kind == byForward || b.kind == byUnknownTarget) {
 			continue
 		}
 		if b.kind == byUnknownTarget && !existed { // DHCP gives a new NIC no target

@@ -19,7 +19,7 @@ import (
 // and arithmetic are allowed.
 var allowedImports = []string{
 	"bufio", "bytes", "cmp", "crypto/ecdh", "crypto/sha256", "encoding/base64", "encoding/binary", "encoding/hex", "encoding/json",
-	"errors", "fmt", "hash", "io",
+	"errors", "fmt", "hash", "io", "iter",
 	"log/slog", "maps", "net/netip", "net/url", "path", "regexp", "slices", "strconv", "strings", "sync", "sync/atomic", "time", "unicode", "unicode/utf8",
 	"github.com/hashicorp/go-memdb", "incusd/api", "incusd/internal/base/collect", "incusd/internal/config/aclrule", "incusd/internal/state/lease",
 	"incusd/internal/config/proxyaddr", "incusd/internal/shared/textfmt",
