@@ -88,7 +88,7 @@ func (b *OwnBridges) tieOf(i *Instance, nic ownNIC, target string) (what, afterw
 		isRouted = isRouted && hasSubnet(bridge, f)
 		switch {
 		case b.isForwardedTo(i, nic, f):
-			return "a forward", ""
+			return "a forward", "; a forward at an unused address of the LAN then floats"
 		case hasSubnet(bridge, f) && hasNAT && bridge.Config[key("nat.address")] != "":
 			return "the " + key("nat.address"), "; then unset that key"
 		case nic.device[key("routes")] != "", isRouted && bridge.Config[key("routes")] != "":

@@ -271,6 +271,14 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.must(c.Leader().Do(c.Context(), "GET", "/1.0/networks/br0/forwards/10.98.0.5", nil, &forward))
 			c.must(fixture.CheckEqual(forward.Location, "m2"))
 		},
+		"also after the conversion, if the address is routed to its member": func(c *cluster) {
+			tie(c)
+			c.host("m2").Hardware.Forwards.Routed.Store(true)
+			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
+			r := c.replica("web")
+			c.must(fixture.CheckEqual(r.Failover, api.FailoverUnprotected))
+			fixture.RequireMentions(c.t, errors.New(r.FailoverReason), "exists only on m2", "an unused address of the LAN")
+		},
 		"and on an overlay, until it has a floating address": func(c *cluster) {
 			c.createBridge()
 			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")

@@ -31,7 +31,8 @@ func (s *Service) Float(ctx context.Context, ref Ref, by *api.EventRequestor) er
 	return s.await(ctx, state.ForwardKey{})
 }
 
-// float makes one forward cluster-wide, unless a host has or may have its address, or a member could not serve it.
+// float makes one forward cluster-wide, unless a host has or may have its address, a router leads it to one member, or a member could
+// not serve it.
 func (s *Service) float(ctx context.Context, view *raftstore.View, f *state.Forward, by *api.EventRequestor) error {
 	listen, err := netip.ParseAddr(f.Listen)
 	if err != nil {
@@ -43,6 +44,9 @@ func (s *Service) float(ctx context.Context, view *raftstore.View, f *state.Forw
 			return a.Err
 		case a.Value.Local, a.Value.Neighbor != "":
 			return api.Errorf(api.Conflict, "only an unused address can float")
+		case a.Member.ID == f.MemberID && !a.Value.InSubnet: // an announcement does not change the route of a router
+			return api.Errorf(api.Conflict, "its address is outside the LAN's subnet; "+
+				"if the router leads it to any member that is up, create the forward again without --target")
 		case a.Value.NoFirewall: // that member might announce the address, and drop its traffic
 			return api.Errorf(api.DriverUnavailable, "nft is not installed%s", on(view, a.Member))
 		}

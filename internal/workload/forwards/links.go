@@ -178,8 +178,11 @@ func (Kernel) IsAnswered(ctx context.Context, a netip.Addr) bool {
 	return false
 }
 
-// InSubnet reports whether an address is in the subnet of another address of the host.
+// InSubnet reports whether an address is in the subnet of another address of the host, or on its LAN by a route.
 func (Kernel) InSubnet(a netip.Addr) bool {
+	if link, onLink := routeTo(a); onLink && link.Attrs().Flags&net.FlagBroadcast != 0 {
+		return true
+	}
 	all, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // without a list, no subnet is known
 	return slices.ContainsFunc(all, func(own netlink.Addr) bool { return own.Contains(a.AsSlice()) && !own.IP.Equal(a.AsSlice()) })
 }

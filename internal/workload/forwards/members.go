@@ -34,7 +34,7 @@ const (
 type Inspection struct {
 	// Local is true if the address is on one of the member's interfaces.
 	Local bool `json:"local,omitempty"`
-	// InSubnet is true if the address is local, and in one of the member's subnets. Releases before 0.5.0 omit it.
+	// InSubnet is true if the address is in one of the member's subnets. Release 0.5.0 sets it only for a local address.
 	InSubnet bool `json:"in_subnet,omitempty"`
 	// Neighbor is the MAC address of another host that answers for the address.
 	Neighbor string `json:"neighbor,omitempty"`
@@ -54,7 +54,7 @@ func (s *Service) Inspect(ctx context.Context, a netip.Addr, floating bool) (Ins
 	}
 	present, err := host.Addresses()
 	found.Local = present[a]
-	found.InSubnet = found.Local && host.InSubnet(a)
+	found.InSubnet = host.InSubnet(a)
 	if err == nil && !found.Local {
 		found.Neighbor = host.NeighborAt(ctx, a).String()
 	}

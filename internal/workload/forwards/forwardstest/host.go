@@ -22,6 +22,8 @@ type Host struct {
 	Remote atomic.Bool
 	// NoFirewall makes it a host without nft.
 	NoFirewall atomic.Bool
+	// Routed puts all listen addresses outside of the host's subnets.
+	Routed atomic.Bool
 }
 
 // HasFirewall returns true unless NoFirewall is set.
@@ -91,8 +93,8 @@ func (h *Host) Announce(addresses []netip.Addr) error {
 // IsAnswered returns true unless the host is remote.
 func (h *Host) IsAnswered(context.Context, netip.Addr) bool { return !h.Remote.Load() }
 
-// InSubnet returns true.
-func (*Host) InSubnet(netip.Addr) bool { return true }
+// InSubnet returns true unless Routed is set.
+func (h *Host) InSubnet(netip.Addr) bool { return !h.Routed.Load() }
 
 // NeighborAt returns nil.
 func (*Host) NeighborAt(context.Context, netip.Addr) net.HardwareAddr { return nil }
