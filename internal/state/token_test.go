@@ -243,6 +243,7 @@ func TestTokenIssueReplacesTheEarlierTokenAndItsJoin(t *testing.T) {
 }
 
 //test:norace
+//test:long
 func TestTokenIssueIsLimited(t *testing.T) {
 	w := newCluster(t)
 	for i := range MaxTokens {

@@ -84,7 +84,7 @@ func newGuest(t *testing.T, name string) *guest {
 	t.Cleanup(func() {
 		if t.Failed() {
 			log, _ := g.try("journalctl -n 60 -o cat -u incus; tail -n 20 /var/lib/incus*/failover/guard.log || true; dmesg | tail -n 15")
-			t.Logf("--- logs of %s\n%s\n%s", name, log, g.failure) // CI shows only the end of the output
+			t.Logf("--- logs of %s\n%s\n%s", name, log, g.failure) // a CI system shows only the end of the output
 		}
 	})
 	return g

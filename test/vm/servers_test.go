@@ -34,7 +34,7 @@ func (g *guest) booted(name string) string {
 	return g.await("incus list -c 4 -f csv ^"+name+"$", `([\d.]+) \(eth0\)`)
 }
 
-// TestSmoke is the part of these tests that CI runs.
+// TestSmoke is the part of these tests that .ci/extended runs.
 func TestSmoke(t *testing.T) {
 	g := newGuest(t, "server1")
 	g.serveImages()

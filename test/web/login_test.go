@@ -13,31 +13,32 @@ import (
 	"incusd/test/internal/webdriver"
 )
 
-// Each step continues with the browser and the cluster that the previous one has left.
-func TestLoginAndTerminal(t *testing.T) {
-	for _, kind := range []webdriver.Kind{webdriver.Chromium, webdriver.Firefox} {
-		t.Run(kind.Program, func(t *testing.T) {
-			servers.Need(t, kind.Program, kind.Driver)
-			all := newCluster(t, 2, 2)
-			s := all[0]
-			s.Incus("project", "create", "shop", "-c", "features.images=false", "-c", "features.profiles=false")
-			s.Incus("launch", "tiny", "web", "--project", "shop", "--target", "m2") // its streams are forwarded
-			s.Incus("create", "--empty", "foreign")
-			b := startBrowser(t, kind, t.TempDir())
+func TestLoginAndTerminal(t *testing.T) { logInAndUseTheTerminal(t, webdriver.Chromium) }
 
-			b.logsInWithAPastedToken(s)
-			b.staysLoggedInWithAWrongClock()
-			link := b.addsAndRevokesUsers(s)
-			b.logsOutInAllTabs(s, "desk")
-			b.logsInAsATenantWithALink(link)
-			b.keepsItsTerminal(s)
-			b.reconnectsItsTerminal(all)
-			b.searchesAndDownloadsTheLog(s)
-			b.logsOutInAllTabs(s, "jane")
-			b.losesItsTerminalByARevocation(s)
-			b.noticesASilentServer(all)
-		})
-	}
+//test:long
+func TestLoginAndTerminalInFirefox(t *testing.T) { logInAndUseTheTerminal(t, webdriver.Firefox) }
+
+// Each step continues with the browser and the cluster that the previous one has left.
+func logInAndUseTheTerminal(t *testing.T, kind webdriver.Kind) {
+	servers.Need(t, kind.Program, kind.Driver)
+	all := newCluster(t, 2, 2)
+	s := all[0]
+	s.Incus("project", "create", "shop", "-c", "features.images=false", "-c", "features.profiles=false")
+	s.Incus("launch", "tiny", "web", "--project", "shop", "--target", "m2") // its streams are forwarded
+	s.Incus("create", "--empty", "foreign")
+	b := startBrowser(t, kind, t.TempDir())
+
+	b.logsInWithAPastedToken(s)
+	b.staysLoggedInWithAWrongClock()
+	link := b.addsAndRevokesUsers(s)
+	b.logsOutInAllTabs(s, "desk")
+	b.logsInAsATenantWithALink(link)
+	b.keepsItsTerminal(s)
+	b.reconnectsItsTerminal(all)
+	b.searchesAndDownloadsTheLog(s)
+	b.logsOutInAllTabs(s, "jane")
+	b.losesItsTerminalByARevocation(s)
+	b.noticesASilentServer(all)
 }
 
 // Firefox gives the scripts of a test their own instances of the page's modules.

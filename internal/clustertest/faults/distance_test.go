@@ -135,6 +135,7 @@ func TestConfiguredElectionTimeoutIsTheLeadersLease(t *testing.T) {
 	})
 }
 
+//test:long
 func TestWritesThroughADistantWitnessWithLossCauseNoElection(t *testing.T) {
 	fixture.Virtual(t, func(t *testing.T) {
 		c, m1, m2, w := fixture.NewClusterWithWitness(t)

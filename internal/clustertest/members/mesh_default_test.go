@@ -115,6 +115,7 @@ func TestMemberWithoutLinksGetsNothingOnAnOverlay(t *testing.T) {
 	})
 }
 
+//test:long
 func TestMemberThatLosesItsLinksGetsNothingNewOnAnOverlay(t *testing.T) {
 	t.Parallel()
 	fixture.Virtual(t, func(t *testing.T) {

@@ -180,6 +180,7 @@ func TestHolderWaitsForAnOwnerThatHasShutDown(t *testing.T) {
 	})
 }
 
+//test:long
 func TestShutdownOfAllMembersLosesNothing(t *testing.T) {
 	cases := map[string]func(*failoverCluster){}
 	// m2 is the owner, and m3 the holder. Members in one group shut down at the same time.

@@ -335,6 +335,7 @@ func TestLocalRepositoryThatBlocksFailsInBoundedTime(t *testing.T) {
 	f.failsSoon(func() error { _, err := f.Backup(t.Context(), f.repo, small("web")); return err })
 }
 
+//test:long
 func TestLimitedUploadMayTakeLongerThanTheTimeout(t *testing.T) {
 	f := newFixture(t)
 	f.configure(restic.Config{Timeout: 20 * time.Second}) // reading the snapshot back gets a tenth, also on a busy host
