@@ -272,7 +272,14 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.must(fixture.CheckEqual(forward.Location, "m2"))
 		},
 		"also after the conversion, if the address is routed to its member": func(c *cluster) {
-			tie(c)
+			c.createBridge()
+			post := fixture.EmptyInstance("web")
+			post.Config = api.ConfigMap{state.ReplicationFailover: "auto"}
+			post.Devices["eth0"] = api.ConfigMap{"type": "nic", "network": "br0", "ipv4.address": "10.1.2.10"}
+			c.create(post, "m2")
+			c.awaitHolders("web", "m1")
+			forward := map[string]any{"listen_address": "10.98.0.5", "config": api.ConfigMap{"target_address": "web"}}
+			c.must(c.Leader().Do(c.Context(), "POST", "/1.0/networks/br0/forwards?target=m2", forward, nil))
 			c.host("m2").Hardware.Forwards.Routed.Store(true)
 			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
 			r := c.replica("web")
