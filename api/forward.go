@@ -4,6 +4,10 @@ package api
 // specification matches. Its value is like NetworkForwardPort.TargetAddress.
 const ForwardTargetKey = "target_address"
 
+// ForwardRedundantRouteKey is the boolean configuration key by which a user declares that the router leads a forward's listen
+// address to a member that is up. It matters only for an address outside the members' subnets. Incus does not have this key.
+const ForwardRedundantRouteKey = "redundant_route"
+
 // NetworkForwardPort is a port specification of a forward.
 type NetworkForwardPort struct {
 	Description string `json:"description" yaml:"description"`

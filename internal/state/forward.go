@@ -29,6 +29,9 @@ type Forward struct {
 	// Lessees maps the targets that are DHCP leases of an ordinary bridge to the MAC addresses that have them. A body adds to
 	// the stored ones. Command version 6 introduced it.
 	Lessees map[string]string `json:"lessees,omitempty"`
+	// Routed is true for a cluster-wide forward whose address was outside the members' subnets at its creation. An update keeps
+	// it. Command version 6 introduced it.
+	Routed bool `json:"routed,omitempty"`
 }
 
 // A ForwardKey identifies a forward.
@@ -75,6 +78,18 @@ func (f *Forward) Targets() []netip.Addr {
 		}
 	}
 	return all
+}
+
+// MayFailWith reports whether clients may lose the forward while a member is down. An announcement does not change the route of
+// a router, and the cluster cannot see to which member that route leads.
+func (f *Forward) MayFailWith(member string) bool {
+	isRedundant, _ := api.ParseBool(f.Config[api.ForwardRedundantRouteKey])
+	return f.MemberID == member || f.Routed && !isRedundant
+}
+
+// requires returns the newest feature among the fields that are set.
+func (f *Forward) requires() Feature {
+	return max(requiredIf(len(f.Lessees) > 0, FeatureLeasedTargets), requiredIf(f.Routed, FeatureRoutedForwards))
 }
 
 // URL returns the forward's URL in the API. network is its network.
@@ -131,9 +146,7 @@ type ForwardCreate struct {
 	Forward Forward `json:"forward"`
 }
 
-func (b *ForwardCreate) requires() Feature {
-	return requiredIf(len(b.Forward.Lessees) > 0, FeatureLeasedTargets)
-}
+func (b *ForwardCreate) requires() Feature { return b.Forward.requires() }
 
 func applyForwardCreate(tx *transaction, b *ForwardCreate) (any, error) {
 	f, network, err := tx.checkNewForward(b.Forward)
@@ -158,9 +171,7 @@ type ForwardUpdate struct {
 	Expect string `json:"expect"`
 }
 
-func (b *ForwardUpdate) requires() Feature {
-	return requiredIf(len(b.Forward.Lessees) > 0, FeatureLeasedTargets)
-}
+func (b *ForwardUpdate) requires() Feature { return b.Forward.requires() }
 
 func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {
 	old, ok := forwardTable.get(tx.Txn, primary, b.Forward.key())
@@ -174,6 +185,7 @@ func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	f.Routed = old.Routed
 	forwardTable.put(tx, f)
 	tx.emitForward(f, network, "updated")
 	return nil, nil

@@ -86,7 +86,7 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 			WithHint("combine ports into lists and ranges")
 	}
 	f.Listen = listen.String()
-	if f.Config, err = forwardConfig(f.Config, listen, network); err != nil {
+	if f.Config, err = tx.forwardConfig(f.Config, listen, network); err != nil {
 		return nil, nil, err
 	}
 	if f.Ports, err = forwardPorts(&f, listen, network, tx.keepsSharedTarget(&f)); err != nil {
@@ -97,18 +97,25 @@ func (tx *readTx) checkForward(f Forward) (*Forward, *Entity, error) {
 }
 
 // forwardConfig validates the configuration of a forward, and returns it in canonical form.
-func forwardConfig(config map[string]string, listen netip.Addr, network *Entity) (map[string]string, error) {
+func (tx *readTx) forwardConfig(config map[string]string, listen netip.Addr, network *Entity) (map[string]string, error) {
 	if err := checkConfig(config); err != nil {
 		return nil, err
+	}
+	known := []string{api.ForwardTargetKey}
+	if tx.has(FeatureRoutedForwards) {
+		known = append(known, api.ForwardRedundantRouteKey)
 	}
 	var out map[string]string
 	for _, key := range slices.Sorted(maps.Keys(config)) {
 		value := config[key]
+		_, isBool := api.ParseBool(value)
 		switch target, ok := parseForwardAddress(value); {
-		case key != api.ForwardTargetKey && !strings.HasPrefix(key, "user."):
-			return nil, invalidForward("Invalid option %q", key).WithHint("a forward has the keys %s and user.*", api.ForwardTargetKey)
+		case !slices.Contains(known, key) && !strings.HasPrefix(key, "user."):
+			return nil, invalidForward("Invalid option %q", key).WithHint("a forward has the keys %s and user.*", strings.Join(known, ", "))
 		case value == "":
 			continue
+		case key == api.ForwardRedundantRouteKey && !isBool:
+			return nil, invalidForward("Invalid value %.80q for %s", value, key).WithHint("use true or false")
 		case key != api.ForwardTargetKey:
 		case !ok:
 			return nil, invalidForward("Invalid default target address %.80q", value).

@@ -39,20 +39,33 @@ func (b *OwnBridges) Tie(i *Instance, target string) HostTie {
 	return HostTie{}
 }
 
-// TieInFailure is Tie for the time during which the instance's member is down. Then a forward of that member is dead on an overlay too.
+// TieInFailure is Tie for the time during which the instance's member is down. Then a forward on an overlay may be dead too.
 func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
 	if tie := b.Tie(i, target); tie.Exists() {
 		return tie
 	}
 	forwards := b.overlayForwardsTo(i)
-	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return f.MemberID != i.MemberID }) {
+	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return !f.MayFailWith(i.MemberID) }) {
 		return HostTie{}
 	}
 	network, _ := b.view.Entity(forwards[0].NetworkID)
+	if forwards[0].Routed {
+		return routedTie(forwards[0], network)
+	}
 	return HostTie{
 		Cause: fmt.Sprintf("its forward on overlay %q exists only on %s", network.Name, b.view.MemberName(i.MemberID)),
 		Remedy: fmt.Sprintf("add one at an unused address of the LAN: incus network forward port add %s ADDRESS tcp PORT INSTANCE --create%s",
 			network.Name, api.ProjectFlag(network.Project)),
+	}
+}
+
+// routedTie describes a routed forward of a network that may fail with a member.
+func routedTie(f *Forward, network *Entity) HostTie {
+	return HostTie{
+		Cause: fmt.Sprintf("its address %s is outside the members' subnets, and fails with the member to which the router leads it", f.Listen),
+		Remedy: fmt.Sprintf("use an unused address of the LAN or, if the router chooses a member that is up, "+
+			"declare that: incus network forward set %s %s %s=true%s",
+			network.Name, f.Listen, api.ForwardRedundantRouteKey, api.ProjectFlag(network.Project)),
 	}
 }
 

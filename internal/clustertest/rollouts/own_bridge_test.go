@@ -302,6 +302,31 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			create("", "10.98.0.6")
 			c.awaitHolders("web", "m1")
 		},
+		"or at a routed address, until its route is declared redundant": func(c *cluster) {
+			c.createBridge()
+			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
+			c.launchOnBridge("web", protected()...)
+			c.awaitHolders("web", "m1")
+			for _, name := range []string{"m1", "m2", "m3"} {
+				c.host(name).Hardware.Forwards.Routed.Store(true)
+			}
+			const path, cause = "/1.0/networks/br0/forwards/10.98.0.5", "10.98.0.5 is outside the members' subnets"
+			forward := map[string]any{"listen_address": "10.98.0.5", "config": api.ConfigMap{"target_address": "web"}}
+			c.must(c.Leader().Do(c.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
+			c.must(c.Leader().Do(c.Context(), "PUT", path, forward, nil))
+			r := c.replica("web")
+			c.must(fixture.CheckEqual(r.Failover, api.FailoverUnprotected))
+			fixture.RequireMentions(c.t, errors.New(r.FailoverReason), cause, "forward set br0 10.98.0.5 redundant_route=true")
+			fixture.RequireMentions(c.t, c.tryStart(reboot("m2")), cause)
+
+			declare := func(value string) error {
+				forward["config"] = api.ConfigMap{"target_address": "web", api.ForwardRedundantRouteKey: value}
+				return c.Leader().Do(c.Context(), "PUT", path, forward, nil)
+			}
+			fixture.RequireMentions(c.t, declare("ecmp"), "use true or false")
+			c.must(declare("true"))
+			c.must(fixture.CheckEqual(c.replica("web").Failover, api.FailoverProtected))
+		},
 		"which no schedule accepts": func(c *cluster) {
 			tie(c)
 			c.host("m2").Hooks.SetPendingReboot("a newer kernel is installed")

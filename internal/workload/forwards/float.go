@@ -46,7 +46,8 @@ func (s *Service) float(ctx context.Context, view *raftstore.View, f *state.Forw
 			return api.Errorf(api.Conflict, "only an unused address can float")
 		case a.Member.ID == f.MemberID && !a.Value.InSubnet: // an announcement does not change the route of a router
 			return api.Errorf(api.Conflict, "its address is outside the LAN's subnet; "+
-				"if the router leads it to any member that is up, create the forward again without --target")
+				"if the router leads it to any member that is up, create the forward again with %s=true and without --target",
+				api.ForwardRedundantRouteKey)
 		case a.Value.NoFirewall: // that member might announce the address, and drop its traffic
 			return api.Errorf(api.DriverUnavailable, "nft is not installed%s", on(view, a.Member))
 		}

@@ -1,6 +1,7 @@
 package forwards
 
 import (
+	"net"
 	"net/netip"
 	"os"
 	"testing"
@@ -94,6 +95,25 @@ func TestDeletedAddressReturnsToItsInterfaceUnlessItsSubnetHasMoved(t *testing.T
 	for address, want := range map[string]string{"198.51.100.5": "lan0", "192.0.2.5": "wan0"} {
 		if got, err := (Kernel{}).AddAddress(netip.MustParseAddr(address), netip.Addr{}, former.Attrs().Index); got != want || err != nil {
 			t.Errorf("%s is on %q, want %s: %v", address, got, want, err)
+		}
+	}
+}
+
+func TestAddressIsInSubnetUnlessARouterLeadsToIt(t *testing.T) {
+	link := newLink(t, "lan0", "192.0.2.1/24")
+	for subnet, gateway := range map[string]net.IP{"198.51.100.0/24": nil, "203.0.113.0/24": net.ParseIP("192.0.2.254")} {
+		destination, err := netlink.ParseIPNet(subnet)
+		must(t, err)
+		must(t, netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: destination, Gw: gateway}))
+	}
+	for _, floating := range []string{"192.0.2.51", "203.0.113.51"} {
+		must(t, netlink.AddrAdd(link, hostAddress(netip.MustParseAddr(floating))))
+	}
+	for address, want := range map[string]bool{
+		"192.0.2.50": true, "192.0.2.51": true, "198.51.100.50": true, "203.0.113.50": false, "203.0.113.51": false, "10.0.0.1": false,
+	} {
+		if got := (Kernel{}).InSubnet(netip.MustParseAddr(address)); got != want {
+			t.Errorf("InSubnet(%s) = %t, want %t", address, got, want)
 		}
 	}
 }

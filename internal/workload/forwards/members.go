@@ -73,34 +73,37 @@ func (s *Service) inspectAll(ctx context.Context, view *raftstore.View, key stat
 	return onMembers(ctx, s, view, key, inspect, func() (Inspection, error) { return s.Inspect(ctx, listen, floating) })
 }
 
-// locate returns the member that a new forward belongs to. That is key.MemberID, unless a cluster-wide forward has the
-// address of a member, which cannot float. It fails if a member cannot serve the forward.
-func (s *Service) locate(ctx context.Context, view *raftstore.View, key state.ForwardKey, listen netip.Addr) (string, error) {
-	answers := s.inspectAll(ctx, view, key, listen)
+// locate completes a new forward by its address. A cluster-wide one belongs to a member that has the address, and is routed
+// if no member that responds has it in a subnet. It fails if a member cannot serve the forward.
+func (s *Service) locate(ctx context.Context, view *raftstore.View, f *state.Forward, listen netip.Addr) error {
+	answers := s.inspectAll(ctx, view, f.ForwardKey, listen)
 	var owners []*state.Member
 	var neighbor string
+	var isOnLAN bool
 	for _, a := range answers {
 		if a.Value.Local {
 			owners = append(owners, a.Member)
 		}
 		neighbor = max(neighbor, a.Value.Neighbor)
+		isOnLAN = isOnLAN || a.Value.InSubnet
 	}
 	switch {
 	case len(owners) > 1:
-		return "", api.Errorf(api.Conflict, "Listen address %s is configured on several members", listen).WithHint("create a forward on each with --target")
+		return api.Errorf(api.Conflict, "Listen address %s is configured on several members", listen).WithHint("create a forward on each with --target")
 	case len(owners) == 1:
-		key.MemberID = owners[0].ID
+		f.MemberID = owners[0].ID
 	case neighbor != "":
-		return "", api.Errorf(api.Conflict, "Listen address %s is in use by the host with the MAC address %s", listen, neighbor).
+		return api.Errorf(api.Conflict, "Listen address %s is in use by the host with the MAC address %s", listen, neighbor).
 			WithHint("choose an unused address, since the cluster announces it as its own")
 	}
 	for _, a := range answers {
-		if a.Value.NoFirewall && key.AppliesTo(a.Member.ID) {
-			return "", api.Errorf(api.DriverUnavailable, "Network forwards require nft, which is not installed%s", on(view, a.Member)).
+		if a.Value.NoFirewall && f.AppliesTo(a.Member.ID) {
+			return api.Errorf(api.DriverUnavailable, "Network forwards require nft, which is not installed%s", on(view, a.Member)).
 				WithHint("install the nftables package")
 		}
 	}
-	return key.MemberID, nil
+	f.Routed = f.MemberID == "" && !isOnLAN && view.Has(state.FeatureRoutedForwards)
+	return nil
 }
 
 // await waits until the members of a forward have applied a committed change. It warns about those that do not respond,

@@ -158,7 +158,7 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 		return f, err
 	}
 	if err = view.CheckNewForward(f); err == nil {
-		f.MemberID, err = s.locate(ctx, view, key, listen)
+		err = s.locate(ctx, view, &f, listen)
 	}
 	return f, err
 }
