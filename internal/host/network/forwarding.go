@@ -25,26 +25,41 @@ func enableForwarding(n Network) error {
 	if !isRouted("ipv6") || ipv6Setting("all", "forwarding") != "0" {
 		return nil
 	}
-	if err := keepAdvertisements(); err != nil {
+	listeners, err := keepAdvertisements()
+	if err != nil {
 		return err
 	}
 	if err := sysctl("net/ipv6/conf/all/forwarding", "1"); err != nil {
 		return fmt.Errorf("enable forwarding for ipv6: %w", err)
+	}
+	return remainHost(listeners)
+}
+
+// remainHost resets the forwarding setting of interfaces, so that they still accept advertisements after ifup has set accept_ra=1
+// again. Only the setting of "all" decides whether packets are forwarded. A proxy for neighbors needs that of its interface.
+func remainHost(links []string) error {
+	for _, name := range links {
+		if name == "all" || name == "default" || ipv6Setting(name, "proxy_ndp") == "1" || ipv6Setting("all", "proxy_ndp") == "1" {
+			continue
+		}
+		if err := durable.IgnoreMissing(sysctl("net/ipv6/conf/"+name+"/forwarding", "0")); err != nil {
+			return fmt.Errorf("keep the router advertisements of %s: %w", name, err)
+		}
 	}
 	return nil
 }
 
 // keepAdvertisements lets the interfaces that accept router advertisements continue to do so with forwarding. Otherwise the
 // kernel would delete the host's default route at once, and let its addresses expire. The directory also has "default", for an
-// uplink that appears later.
-func keepAdvertisements() error {
+// uplink that appears later. It returns the names whose setting it has changed.
+func keepAdvertisements() (changed []string, err error) {
 	links, err := os.ReadDir("/proc/sys/net/ipv6/conf")
 	if err != nil {
-		return fmt.Errorf("list the interfaces with IPv6: %w", err)
+		return nil, fmt.Errorf("list the interfaces with IPv6: %w", err)
 	}
 	internal, err := internalBridges()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, link := range links {
 		name := link.Name()
@@ -52,10 +67,11 @@ func keepAdvertisements() error {
 			continue
 		}
 		if err := durable.IgnoreMissing(sysctl("net/ipv6/conf/"+name+"/accept_ra", "2")); err != nil {
-			return fmt.Errorf("keep the router advertisements of %s: %w", name, err)
+			return nil, fmt.Errorf("keep the router advertisements of %s: %w", name, err)
 		}
+		changed = append(changed, name)
 	}
-	return nil
+	return changed, nil
 }
 
 // internalBridges returns the names of the bridges that lead only to containers, such as lxcbr0: all their ports are veths. On

@@ -72,13 +72,25 @@ func TestHostKeepsItsAdvertisedRouteBesideARoutedBridge(t *testing.T) {
 	learnRouter(t, "wan0", "fe80::91")
 	pair(t, "static0", "static1")
 	must(t, sysctl("net/ipv6/conf/static0/accept_ra", "0"))
+	pair(t, "proxy0", "proxy1")
+	must(t, sysctl("net/ipv6/conf/proxy0/proxy_ndp", "1"))
 	create(t, m, bridge("br0", map[string]string{"ipv6.address": "fd42:1::1/64"}))
-	if forwarding := ipv6Setting("wan0", "forwarding"); forwarding != "1" || !hasRouter(t, "fe80::91") {
+	if forwarding := ipv6Setting("all", "forwarding"); forwarding != "1" || !hasRouter(t, "fe80::91") {
 		t.Errorf("forwarding is %s, and the host has its default route: %t", forwarding, hasRouter(t, "fe80::91"))
 	}
 	learnRouter(t, "wan1", "fe80::92")
 
-	_, err := m.Plug(t.Context(), NIC{Container: "c1", Device: "eth0", Kind: "p2p", HostName: "direct0"})
+	must(t, sysctl("net/ipv6/conf/wan0/accept_ra", "1")) // as ifup does for "inet6 dhcp"
+	far, err := linkByName("wan0r")
+	must(t, err)
+	poll.Require(t, time.Minute, "the host learns a router after ifup", poll.True(func() bool {
+		return advertise(far, "fe80::94") == nil && hasRouter(t, "fe80::94")
+	}))
+	if got := ipv6Setting("proxy0", "forwarding"); got != "1" {
+		t.Errorf("the proxy for neighbors has forwarding=%s", got)
+	}
+
+	_, err = m.Plug(t.Context(), NIC{Container: "c1", Device: "eth0", Kind: "p2p", HostName: "direct0"})
 	must(t, err)
 	defer func() { must(t, m.Unplug(t.Context(), "c1", "")) }()
 	for _, link := range []string{"static0", "br0", "direct0"} {
