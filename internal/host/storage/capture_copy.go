@@ -180,7 +180,7 @@ func (g *captureGroup) copyPass(ctx context.Context, c *capture, last bool) (pos
 // restartCopy copies a frozen volume in a single pass, after its passes have run out of space. They can need more than the files do:
 // a moved directory may be copied before its old copy is deleted, and the volume may outgrow the size that its copy was given.
 //
-// CloneVolume would not do, because its cp does not keep the reserve of a dir pool, and it is unsafe beside a file session.
+// CloneVolume would not do, because its cp is unsafe beside a file session.
 func (g *captureGroup) restartCopy(ctx context.Context, c *capture) error {
 	if err := g.beginCopy(ctx, c); err != nil {
 		return err

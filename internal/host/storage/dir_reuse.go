@@ -24,6 +24,12 @@ func lacksReflinks(dir string) bool {
 	return unix.Statfs(dir, &s) == nil && (s.Type == unix.EXT4_SUPER_MAGIC || s.Type == unix.TMPFS_MAGIC)
 }
 
+// mayHaveReflinks is true for btrfs and XFS.
+func mayHaveReflinks(dir string) bool {
+	var s unix.Statfs_t
+	return unix.Statfs(dir, &s) == nil && (s.Type == unix.XFS_SUPER_MAGIC || uint32(s.Type) == unix.BTRFS_SUPER_MAGIC)
+}
+
 // Unshare gives a container volume its own copy of each file that it shares with another volume. That is necessary before both
 // volumes of an interrupted restore are used; see Volume.Supersedes. If there are such files, it needs space for a copy of the
 // volume. The content is unchanged after a failure or a crash.

@@ -4,8 +4,6 @@ import (
 	"context"
 	"os"
 
-	"golang.org/x/sys/unix"
-
 	"incusd/internal/base/durable"
 	"incusd/internal/base/durable/reserve"
 	"incusd/internal/host/storage/delta"
@@ -37,6 +35,15 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 			return err
 		}
 	}
+	if guard := reserve.FromContext(ctx); guard != nil && !mayHaveReflinks(root) { // cp does not report what it writes
+		size, err := d.treeSize(ctx, source)
+		if err != nil {
+			return err
+		}
+		if err := guard.Spend(size); err != nil {
+			return err
+		}
+	}
 	return durable.WriteFS(root, func() error {
 		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", source, target)
 		return err
@@ -45,8 +52,7 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 
 // PlanCopy counts on reflinks where the file system may have them.
 func (d *dirDriver) PlanCopy(ctx context.Context, c *capture, _ string) (uint64, error) {
-	var s unix.Statfs_t
-	if unix.Statfs(d.root(c.pool), &s) == nil && (s.Type == unix.XFS_SUPER_MAGIC || uint32(s.Type) == unix.BTRFS_SUPER_MAGIC) {
+	if mayHaveReflinks(d.root(c.pool)) {
 		return 0, nil
 	}
 	return diskUsage(ctx, c.from.pathIn(d.root(c.pool)))

@@ -85,14 +85,20 @@ func explainOwnDiskFull(failure error, dir string) error {
 	return failure
 }
 
+// treeSize returns the bytes that a directory tree of any depth takes.
+func (h host) treeSize(ctx context.Context, dir string) (size int64, err error) {
+	out, err := h.run(ctx, "du", "--summarize", "--block-size=1", dir)
+	if err != nil {
+		return 0, err
+	}
+	_, err = fmt.Sscan(out, &size)
+	return size, err
+}
+
 // filledSpace returns the bytes that a volume takes while it is being filled at dir, including its unflushed data.
 func (m *Manager) filledSpace(ctx context.Context, d driver, p Pool, v Volume, dir string) (used int64, err error) {
 	if !d.Features(p).LimitsSize {
-		out, err := m.host.run(ctx, "du", "--summarize", "--block-size=1", dir)
-		if err == nil {
-			_, err = fmt.Sscan(out, &used)
-		}
-		return used, err
+		return m.host.treeSize(ctx, dir)
 	}
 	// The volume has no quota yet. To plan one, the driver flushes the pool and brings its accounting up to date.
 	if _, err := d.PlanResize(ctx, p, v); errors.Is(err, api.ConfigInvalid) {

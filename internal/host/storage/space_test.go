@@ -88,6 +88,18 @@ func TestCloneIsRefusedOnlyIfItsCopyTakesTheReserve(t *testing.T) {
 	})
 }
 
+func TestCloneOfATreeThatNeedsCpKeepsTheReserve(t *testing.T) {
+	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, _ Pool) {
+		ctx, p, v := t.Context(), smallDirPool(t, m), ContainerVolume("deep")
+		must(t, m.CreateVolume(ctx, p, v, nil))
+		deep := filepath.Join(mountPath(t, m, p, v), "rootfs", strings.Repeat("d/", 1010))
+		must(t, os.MkdirAll(deep, 0o700))
+		must(t, writeRandom(filepath.Join(deep, "big"), 3))
+		must(t, m.CloneVolume(ctx, p, v, v.Snapshot("one")))
+		requireError(t, m.CloneVolume(ctx, p, v, v.Snapshot("two")), api.DiskFull, "must stay free for its containers")
+	})
+}
+
 func TestRestoreOnDirIsRefusedOnlyIfItsChangedFilesTakeTheReserve(t *testing.T) {
 	withPools(t, []string{"dir"}, func(t *testing.T, m *Manager, _ Pool) {
 		ctx, p, old, next := t.Context(), smallDirPool(t, m), ContainerVolume("old"), ContainerVolume("next")
