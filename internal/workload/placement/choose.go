@@ -10,6 +10,7 @@ import (
 
 	"incusd/api"
 	"incusd/internal/base/collect"
+	"incusd/internal/base/durable/reserve"
 	"incusd/internal/shared/textfmt"
 	"incusd/internal/state"
 )
@@ -89,6 +90,11 @@ const (
 )
 
 func (s Space) lacks(need int64) bool { return s.Total > 0 && s.Free < need }
+
+// withoutReserve returns the space of a pool that a copy may take.
+func (s Space) withoutReserve() Space {
+	return Space{Total: s.Total, Free: reserve.PoolSpace{Size: s.Total, Free: s.Free}.Room()}
+}
 
 func (s Space) isLow(need, headroom int64) bool { return s.lacks(need + min(s.Total/10, headroom)) }
 
@@ -209,7 +215,7 @@ func (req *Request) lack(c *Candidate) string {
 		return fmt.Sprintf("not enough memory: %s free, %s needed", textfmt.Size(memory.Free), textfmt.Size(req.Memory))
 	}
 	for _, name := range slices.Sorted(maps.Keys(req.Disk)) {
-		if pool := c.Capacity.Pools[name]; pool.lacks(req.Disk[name]) && c.ID != req.Holder {
+		if pool := c.Capacity.Pools[name].withoutReserve(); pool.lacks(req.Disk[name]) && c.ID != req.Holder {
 			return fmt.Sprintf("not enough space in storage pool %q: %s free, %s needed",
 				name, textfmt.Size(pool.Free), textfmt.Size(req.Disk[name]))
 		}
