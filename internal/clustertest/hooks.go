@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 
 	"incusd/internal/host/hooks"
@@ -87,11 +88,17 @@ func (h *Hooks) Check(name string) error {
 	return nil
 }
 
-// List returns the hooks that were Set.
+// List returns the hooks that were Set, and the misnamed ones as ignored files.
 func (h *Hooks) List() (l hooks.Listing) {
-	for _, name := range []string{hooks.BeforeReboot, hooks.Reboot, hooks.Upgrade} {
-		if h.Check(name) == nil {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(h.programs)) {
+		switch {
+		case h.programs[name] == nil:
+		case name == hooks.BeforeReboot, name == hooks.Reboot, name == hooks.Upgrade:
 			l.Hooks = append(l.Hooks, name)
+		default:
+			l.Ignored = append(l.Ignored, name)
 		}
 	}
 	return l

@@ -219,7 +219,6 @@ func TestDaemonDoesNotConnectToAnotherMemberForATenant(t *testing.T) {
 	})
 }
 
-//test:long
 func TestStoredBackupsOfATenantShareItsDiskLimit(t *testing.T) {
 	servers.Need(t, "mkfs.btrfs")
 	h := newManual(t, "").on("server1")

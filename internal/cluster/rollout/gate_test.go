@@ -199,6 +199,7 @@ func TestGateRequiresADiagnosisWithoutErrors(t *testing.T) {
 		{api.SeverityWarning, findings.PoolFailed, "m1", false},
 		{api.SeverityWarning, findings.Lag, "m1", true},
 		{api.SeverityError, findings.PoolDegraded, "m1", false},
+		{api.SeverityError, findings.OverlayUnencrypted, "", false}, // every upgraded overlay has it until the last member's turn
 		{api.SeverityError, findings.PoolFailed, "m3", false},
 		{api.SeverityError, findings.PoolFailed, "m1 m3", true},
 		{api.SeverityError, findings.LinkBroken, "m1 m3", false},

@@ -180,12 +180,21 @@ func TestHolderWaitsForAnOwnerThatHasShutDown(t *testing.T) {
 	})
 }
 
-//test:long
 func TestShutdownOfAllMembersLosesNothing(t *testing.T) {
+	testShutdownOfAll(t, []string{"3 1 2", "123"}, []string{"13"})
+}
+
+//test:long
+func TestShutdownOfAllMembersLosesNothingInAnyOrder(t *testing.T) {
+	testShutdownOfAll(t, []string{"1 2 3", "1 3 2", "2 1 3", "2 3 1", "3 1 2", "3 2 1", "123", "1 23"}, []string{"13", "12", "23"})
+}
+
+// testShutdownOfAll tries each order of the shutdowns with each pair that boots first. m2 is the owner, and m3 the holder. Members in
+// one group shut down at the same time.
+func testShutdownOfAll(t *testing.T, orders, boots []string) {
 	cases := map[string]func(*failoverCluster){}
-	// m2 is the owner, and m3 the holder. Members in one group shut down at the same time.
-	for _, order := range []string{"1 2 3", "1 3 2", "2 1 3", "2 3 1", "3 1 2", "3 2 1", "123", "1 23"} {
-		for _, boot := range []string{"13", "12", "23"} {
+	for _, order := range orders {
+		for _, boot := range boots {
 			cases[fmt.Sprintf("shut down %s, boot %s", order, boot)] = func(c *failoverCluster) {
 				servers := func(numbers string) (all []*clustertest.Server) {
 					for _, n := range numbers {

@@ -15,6 +15,7 @@ import (
 	"incusd/internal/host/hooks"
 	"incusd/internal/host/restic"
 	"incusd/internal/workload/evacuation"
+	"incusd/internal/workload/instances"
 	"incusd/internal/workload/moves"
 )
 
@@ -83,6 +84,17 @@ func (c *cluster) relayExport(via string, duration time.Duration) (result func()
 	return c.exportVia(via, "m3", "far", duration)
 }
 
+// delayAt lets every member spend 15 seconds at a failpoint.
+func (c *cluster) delayAt(point string) {
+	delay := func(_ *host, reached string) error {
+		if reached == point {
+			time.Sleep(15 * time.Second)
+		}
+		return nil
+	}
+	c.onFailpoint.Store(&delay)
+}
+
 func patient(post api.RolloutPost) api.RolloutPost {
 	post.Timeout = "2m"
 	return post
@@ -120,7 +132,24 @@ func TestTurnWaitsForRunningWork(t *testing.T) {
 			c.requireLayout("m1:; m2: a* b*; m3:")
 		}
 	}
+	copying := func(source, target, work string) func(*cluster) {
+		return func(c *cluster) {
+			c.launch("a", source)
+			c.delayAt(instances.PointFrozenForCopy)
+			post := api.InstancesPost{Name: "b", Source: api.InstanceSource{Type: "copy", Source: "a"}}
+			result := c.inBackground(func() error { return c.Leader().Run(c.ctx, "POST", "/1.0/instances?target="+target, post) })
+			time.Sleep(time.Second)
+			c.start(reboot("m2"))
+			c.awaitWaiting("running work: " + work)
+			c.requireDowned("")
+			c.must(result())
+			c.awaitFinish("m2")
+		}
+	}
 	withEach(t, 3, map[string]func(*cluster){
+		"copy on the member":          copying("m2", "m2", "Creating instance"),
+		"outgoing copy":               copying("m2", "m3", "Sending a copy"),
+		"incoming copy":               copying("m3", "m2", "Creating instance"),
 		"backup before a reboot":      backup(func(*cluster) api.RolloutPost { return reboot("m2") }, "m2"),
 		"backup before an upgrade":    backup(func(c *cluster) api.RolloutPost { return c.upgrade(newVersion) }, "m2 m3 m1"),
 		"export during an evacuation": duringEvacuation(),
@@ -156,13 +185,7 @@ func TestTurnWaitsForRunningWork(t *testing.T) {
 		},
 		"incoming move": func(c *cluster) {
 			c.launch("a", "m3")
-			hold := func(_ *host, point string) error {
-				if point == moves.PointPrecopied {
-					time.Sleep(15 * time.Second)
-				}
-				return nil
-			}
-			c.onFailpoint.Store(&hold)
+			c.delayAt(moves.PointPrecopied)
 			result := c.inBackground(func() error {
 				return c.Leader().Run(c.ctx, "POST", "/1.0/instances/a?target=m2", api.InstancePost{Migration: true, Refresh: true})
 			})
@@ -219,5 +242,7 @@ func TestPlanListsTheHooksOfItsAction(t *testing.T) {
 		for want, post := range map[string]api.RolloutPost{"before-reboot reboot": reboot(), "upgrade": c.upgrade(newVersion)} {
 			c.must(fixture.CheckEqual(strings.Join(c.plan(post).Members[0].Hooks, " "), want))
 		}
+		c.host("m2").Hooks.Set("before-reboot.sh", func(hooks.Run) int { return 0 })
+		c.must(fixture.CheckEqual(strings.Join(c.plan(reboot()).Members[0].IgnoredFiles, " "), "before-reboot.sh"))
 	})
 }
