@@ -17,7 +17,7 @@ func TestKeysOfIncusAreAccepted(t *testing.T) {
 		"cluster":       new(readTx).checkMemberConfig,
 		"cluster_group": func(config map[string]string) error { return checkGroup(&Group{Config: config}) },
 		"network_forward": func(config map[string]string) error {
-			_, err := forwardConfig(config, netip.Addr{}, nil)
+			_, err := New().View().read().forwardConfig(config, netip.Addr{}, nil)
 			return err
 		},
 	} {

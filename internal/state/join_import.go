@@ -35,6 +35,9 @@ type JoinImport struct {
 }
 
 func (b *JoinImport) requires() Feature {
+	if b.Forward != nil {
+		return b.Forward.requires()
+	}
 	if b.Instance == nil {
 		return featureBase
 	}

@@ -50,7 +50,7 @@ func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
 	}
 	network, _ := b.view.Entity(forwards[0].NetworkID)
 	if forwards[0].Routed {
-		return routedTie(forwards[0], network)
+		return b.routedTie(forwards[0], network)
 	}
 	return HostTie{
 		Cause: fmt.Sprintf("its forward on overlay %q exists only on %s", network.Name, b.view.MemberName(i.MemberID)),
@@ -60,7 +60,13 @@ func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
 }
 
 // routedTie describes a routed forward of a network that may fail with a member.
-func routedTie(f *Forward, network *Entity) HostTie {
+func (b *OwnBridges) routedTie(f *Forward, network *Entity) HostTie {
+	if b.isForTenant { // the forward may belong to another project
+		return HostTie{
+			Cause:  "its forward fails with the member to which a router leads it",
+			Remedy: "ask an administrator for an unused address of the LAN",
+		}
+	}
 	return HostTie{
 		Cause: fmt.Sprintf("its address %s is outside the members' subnets, and fails with the member to which the router leads it", f.Listen),
 		Remedy: fmt.Sprintf("use an unused address of the LAN or, if the router chooses a member that is up, "+

@@ -516,3 +516,21 @@ func TestImportHasNoFieldsThatAnOlderClusterCannotDecode(t *testing.T) {
 		}
 	}
 }
+
+func TestForwardStaysRoutedOnlyIfTheClusterKnowsThat(t *testing.T) {
+	for version, isKept := range map[int]bool{5: false, 6: true} {
+		server := newWorld(t, "own")
+		server.bridge("net", config{"ipv4.address": "10.5.0.1/24", "bridge.mode": "overlay"})
+		server.do(state.KindForwardCreate, state.ForwardCreate{Forward: state.Forward{
+			ForwardKey: state.ForwardKey{NetworkID: server.id(state.EntityNetwork, "default", "", "net"), Listen: "198.51.100.1"},
+			Config:     config{api.ForwardRedundantRouteKey: "true"}, Routed: true,
+		}})
+		plan := planFor(server.inventory(), newWorldAt(t, "theirs", version), Request{})
+		if len(plan.Conflicts) > 0 {
+			t.Fatalf("format %d:\n%s", version, summary(plan))
+		}
+		if f := plan.Steps[len(plan.Steps)-1].Import.Forward; f.Routed != isKept || (len(f.Config) > 0) != isKept {
+			t.Errorf("format %d: the row is %+v", version, f)
+		}
+	}
+}
