@@ -96,6 +96,7 @@ const (
 	KernelLimit           Code = "kernel_limit"
 	AppArmorDisabled      Code = "apparmor_disabled"
 	AppArmorParserMissing Code = "apparmor_parser_missing"
+	NestingDenied         Code = "nesting_denied"
 	FirewallBlocks        Code = "firewall_blocks"
 	ACLUnenforced         Code = "acl_unenforced"
 	ACLBypassed           Code = "acl_bypassed"
@@ -123,7 +124,7 @@ func Codes() []Code {
 		MeshProblem, MeshLinkDown, MeshUserspace, MeshRotation, OverlayUnencrypted,
 		LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks, ACLUnenforced, HostUnchecked,
 		NotListening, PoolFailed, PoolDegraded, PoolCleanup, ZFSEncryption, ResticUnavailable, ProjectsConnected, ForeignNetwork,
-		KernelLimit, BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
+		KernelLimit, NestingDenied, BackupFailing, BackupRepository, BackupUnscheduled, BackupIncomplete,
 		InstanceDown,
 		InstanceUnhealthy, NotificationsDropped, AddressTemporary, RulesetFlush, ProjectOpen, ACLBypassed, ACLNamesMembers, HostNamesServed,
 		RolloutStopped, FormatHeld, RebootRequired, GroupSharesMember, BridgeSplit, TiedToHost, SiteHasQuorum, ElectionTimeout,

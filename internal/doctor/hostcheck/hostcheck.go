@@ -59,6 +59,7 @@ func (c *Checker) Check(ctx context.Context, view *state.View, member string) []
 		problems = append(problems, checkCgroups(runtime.MissingControllers())...)
 		problems = append(problems, checkAppArmor(root)...)
 		problems = append(problems, checkUnconfinedRestriction(root)...)
+		problems = append(problems, checkNesting(root)...)
 	}
 	problems = append(problems, checkACLs(c.acls)...)
 	if len(c.acls.FilteredBridges()) > 0 || slices.ContainsFunc(view.Entities(state.EntityNetwork), (*state.Entity).IsIsolated) {
@@ -155,6 +156,16 @@ func checkUnconfinedRestriction(root fs.FS) []api.HostProblem {
 	return problem(api.SeverityNotice, findings.KernelLimit,
 		"kernel.apparmor_restrict_unprivileged_unconfined is 1, which may break services of containers, such as systemd-networkd",
 		"if such a service fails, set it to 0 in "+sysctlFile+", and run `sysctl -p "+sysctlFile+"`")
+}
+
+// checkNesting is a notice, because the container may nest something else than Docker.
+func checkNesting(root fs.FS) []api.HostProblem {
+	if !runtime.BreaksNestedRunc(root) {
+		return nil
+	}
+	return problem(api.SeverityNotice, findings.NestingDenied,
+		"LXC's AppArmor profile prevents Docker with runc 1.3.3 or later from starting anything in a container with security.nesting",
+		"install LXC 6.0.6 or later, or on Debian 13 lxc 1:6.0.4-4+deb13u4, and restart the container")
 }
 
 // read returns the trimmed content of a file; "" if it cannot be read.

@@ -94,6 +94,16 @@ func TestUbuntusRestrictionOfUnconfinedProgramsIsNoted(t *testing.T) {
 	}
 }
 
+func TestProfileThatBreaksANestedDockerIsNoted(t *testing.T) {
+	const nesting, denial = "  ### Configuration: nesting\n", "  deny /sys/[^fdck]*{,/**} wklx,\n"
+	for profile, isNoted := range map[string]bool{nesting: false, denial: false, denial + nesting: true} {
+		got := checkNesting(fstest.MapFS{"run/1.0a1b2c3d/apparmor/lxc-1.0a1b2c3d_<-run>": {Data: []byte(profile)}})
+		if (len(got) == 1 && strings.Contains(got[0].Remedy, "LXC 6.0.6")) != isNoted {
+			t.Errorf("with %q: %v", profile, got)
+		}
+	}
+}
+
 func TestRemedyOutlastsABoot(t *testing.T) {
 	for _, other := range []string{"30-lxc-inotify.conf", "99-sysctl.conf", "local.conf"} {
 		if path.Base(sysctlFile) <= other {

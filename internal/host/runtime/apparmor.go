@@ -1,12 +1,14 @@
 package runtime
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -173,4 +175,15 @@ func (r *Runtime) unloadProfile(name string) error {
 		}
 	}
 	return os.RemoveAll(dir)
+}
+
+// BreaksNestedRunc reports whether a running container with nesting has a profile under which runc 1.3.3 and later start nothing.
+// root is the host's file system. AppArmor takes runc's writes to a detached /proc/sys for writes to /sys, which LXC denies before
+// 6.0.6, and no rule overrides a denial. Distributions have backported the fix, so the version of LXC does not tell.
+func BreaksNestedRunc(root fs.FS) bool {
+	profiles, _ := fs.Glob(root, strings.TrimPrefix(lxcPath, "/")+"/*/apparmor/lxc-*") // the pattern is valid
+	return slices.ContainsFunc(profiles, func(path string) bool {
+		profile, _ := fs.ReadFile(root, path) // the container may have stopped
+		return bytes.Contains(profile, []byte("### Configuration: nesting")) && bytes.Contains(profile, []byte("deny /sys/[^fdck]*"))
+	})
 }
