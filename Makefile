@@ -34,7 +34,7 @@ GOBUILD = GOGC=400 GOMEMLIMIT=1GiB CGO_ENABLED=0 $(GO) build $(COMPILE) -buildvc
 STATIC  = CGO_ENABLED=0 GOFLAGS="$$($(GO) env GOFLAGS) $(COMPILE)"
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories intent liveness rollouts random chaos failures test-failover test-oci test-overload test-recipes test-saturation test-sites bench demo demo-stop docs clean
+.PHONY: help help-all build install uninstall package check test test-long test-tools test-vm lint apidiff deadcode fuzz histories intent liveness rollouts random chaos failures test-arm64 test-failover test-oci test-overload test-recipes test-saturation test-sites bench demo demo-stop docs clean
 
 # Prints the targets whose names match a regular expression, with their descriptions.
 describe = awk -F ':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-15s %s\n", $$1, $$2}' Makefile
@@ -151,6 +151,11 @@ chaos: build ## run databases in real containers under random commands and fault
 failures: build ## let one and two members fail at every step, in clusters of every size; takes hours
 	INCUS_BIN_DIR="$(CURDIR)/bin" FORM_ALL=1 $(GO) test ./test/hosts -run TestFormingThatIsCutOff -count=1
 	FAILURES_EVERY=$${FAILURES_EVERY:-1} $(GO) test ./internal/clustertest/members -run TestEveryFailureAtEachStep -count=1 -timeout 24h
+
+test-arm64: ## build the arm64 package, and form a cluster of three with its programs under emulation
+	scripts/test-tools arm64
+	package=$$($(MAKE) -s --no-print-directory package GOARCH=arm64 DIST="$(CURDIR)/$(DIST)/arm64") && \
+		ARM64_PACKAGE=$$package INCUS_BIN_DIR="$(CURDIR)/bin" $(STATIC) $(GO) test ./test/install -run TestARM64 -count=1 -v
 
 test-failover: build ## fail real containers over after deaths, partitions and hangs; needs root, and several minutes
 	INCUS_BIN_DIR="$(CURDIR)/bin" FAILOVER_ALL=1 $(GO) test ./test/hosts -run 'TestFailoverScenarios|TestKernelFences|TestServiceAnswersWithin' -count=1 -v -parallel 8 -timeout 30m
