@@ -22,7 +22,7 @@ const (
 	sources = "../.."
 	// commandTimeout is generous because the first boot includes building the image.
 	commandTimeout = 40 * time.Minute
-	awaitTimeout   = 5 * time.Minute
+	awaitTimeout   = 10 * time.Minute
 )
 
 // listVolumes prints the ZFS and LVM volumes of containers, custom volumes and snapshots on one line.
@@ -126,9 +126,12 @@ func (g *guest) importTiny() {
 }
 
 // serveImages provides images:debian/12 and images:debian/13, and the client's address at http://GUEST:8080/client.
-func (g *guest) serveImages() {
+func (g *guest) serveImages() { g.serveVariant("base") }
+
+// serveVariant is serveImages for the images of a variant of scripts/vm-streams.
+func (g *guest) serveVariant(variant string) {
 	g.t.Helper()
-	servers.Must(g.t, "", nil, "cp", "-rTu", servers.Must(g.t, sources, nil, "scripts/vm-streams"), shared("streams"))
+	servers.Must(g.t, "", nil, "cp", "-rT", servers.Must(g.t, sources, nil, "scripts/vm-streams", variant), shared("streams"))
 	g.sh(script(g.t, "serve-images.sh"))
 }
 

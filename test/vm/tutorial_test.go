@@ -4,7 +4,6 @@ package vm
 
 import (
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
@@ -47,8 +46,14 @@ func TestTutorial(t *testing.T) {
 	one.says("incus list -f csv -c L | sort", "^server1\nserver2$")
 	one.await(replicas, protected)
 
+	// An emulated round can take longer than the default interval, and then leaves no CPU time for anything else.
+	one.sh("incus profile set default replication.interval=10m")
+
 	t.Log("a reboot by a rollout")
-	one.sh("systemd-run --collect --unit rollout -E HOME incus cluster reboot server2 --force --settle 2s")
+	// The plan is refused if a busy guest answers late. The rollout outlives its command.
+	one.sh("systemd-run --collect --unit rollout -p Restart=on-failure -p RestartSec=10 -E HOME incus cluster reboot server2 --force --settle 2s")
+	one.await("incus cluster rollout show", "Status: running")
+	one.sh("systemctl stop rollout")
 	two.await("true", "is not running; see scripts/vm up") // QEMU is told not to restart the guest
 	one.await(site, servers.Title)
 	boot()
@@ -81,13 +86,9 @@ func (g *guest) prepareTutorial() (commands []string) {
 	}
 	page := strings.ReplaceAll(string(text), "https://backup.example.org", "http://192.0.2.101:8000")
 
-	restServer, err := exec.LookPath("restic-rest-server")
-	if err != nil {
-		t.Fatal(err)
-	}
-	servers.Must(t, "", nil, "cp", restServer, shared("rest-server"))
+	share(t, "restic-rest-server")
 	t.Cleanup(func() { _, _ = g.try("systemctl stop backups") })
-	g.sh("cp /share/rest-server /srv; systemd-run --collect --unit backups /srv/rest-server --listen :8000 --path /srv/backups --no-auth")
+	g.sh("cp /share/restic-rest-server /srv/rest-server; systemd-run --collect --unit backups /srv/rest-server --listen :8000 --path /srv/backups --no-auth")
 	g.await("ss -Hltn sport = 8000", "LISTEN")
 
 	for _, image := range []servers.StandIn{servers.MariaDB, servers.WordPress} {
