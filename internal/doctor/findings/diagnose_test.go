@@ -980,7 +980,8 @@ var cases = []struct {
 			m := &e.Members[1]
 			m.HasInstances, m.HasPrivileged, m.Report.Host = true, true, &api.MemberHost{}
 			for _, code := range []Code{LXCUnavailable, IDRange, CgroupMissing, AppArmorDisabled, AppArmorParserMissing, FirewallBlocks,
-				PoolCleanup, PoolDegraded, ZFSEncryption, NotListening, ACLUnenforced, ResticUnavailable, RulesetFlush, KernelLimit} {
+				PoolCleanup, PoolDegraded, ZFSEncryption, NotListening, ACLUnenforced, ResticUnavailable, RulesetFlush, KernelLimit,
+				NestingDenied} {
 				problem := api.HostProblem{Severity: api.SeverityError, Code: string(code), Cause: "a check fails", Remedy: "repair the host"}
 				m.Report.Host.Problems = append(m.Report.Host.Problems, problem)
 			}
@@ -990,7 +991,7 @@ var cases = []struct {
 			"error lxc_unavailable m2", "error id_range m2", "error cgroup_missing m2", "error apparmor_disabled m2", "error apparmor_parser_missing m2",
 			"error firewall_blocks m2", "error pool_cleanup m2", "error pool_degraded m2", "error zfs_encryption m2",
 			"error not_listening m2", "error acl_unenforced m2", "error restic_unavailable m2", "error ruleset_flush m2",
-			"error kernel_limit m2", "notice host_unchecked m3",
+			"error kernel_limit m2", "error nesting_denied m2", "notice host_unchecked m3",
 		}, []string{"On m2, a check fails", "repair the host"},
 	},
 	{
