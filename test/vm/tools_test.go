@@ -75,9 +75,10 @@ func TestDockerInAContainer(t *testing.T) {
 
 	t.Log("the runc of Docker's own packages")
 	g.sh("incus file push /share/runc docker/usr/local/sbin/")
-	g.says(inside+"docker info", `(?i)runc version: v?1\.([4-9]|\d\d)|runc version: [0-9a-f]+`)
+	g.says(inside+"docker info", "runc version: "+g.sh(inside+"/usr/local/sbin/runc --version | sed -n 's/^commit: //p'"))
 	g.says(inside+"docker run --rm base busybox cat /proc/sys/net/ipv4/ip_unprivileged_port_start", "^0$")
-	g.says("incus cluster doctor --format json | grep -c nesting_denied || true", "^0$")
+	// The doctor's check nesting_denied reads this file.
+	g.says(`grep -Fho -e 'Configuration: nesting' -e 'deny /sys/[^fdck]' /run/*/apparmor/lxc-*`, "^Configuration: nesting$")
 
 	t.Log("the restore of a snapshot")
 	g.sh("incus snapshot create docker saved")
@@ -87,7 +88,7 @@ func TestDockerInAContainer(t *testing.T) {
 
 	t.Log("a move to another driver")
 	write("third")
-	g.sh("incus move -q docker --storage second --stateless")
+	g.sh("incus move -q docker --storage second --stateless --refresh")
 	serves("third")
 
 	t.Log("the restore of a backup")
