@@ -20,6 +20,13 @@ func TestHostDirectoryOfALaunchGetsNoSetuidFile(t *testing.T) {
 	h.sh("find "+dir+" -perm /6000; stat -c %u:%a "+dir+"/file", "^0:755$")
 	h.sh("incus exec c --user 0 -- /bin/busybox grep CapBnd /proc/self/status", `[0-7]fffffff$`) // without CAP_SETFCAP, which is bit 31
 
+	t.Log("a system container cannot mount an overlay either, with or without AppArmor")
+	h.incus("image", "import", servers.TinyImage(t), "--alias", "tiny")
+	h.incus("launch", "tiny", "system", "--volume", dir+":/data")
+	h.sh("incus exec system -- /bin/busybox mkdir /merged", "")
+	h.sh("! incus exec system -- /bin/busybox mount -t overlay -o lowerdir=/bin,upperdir=/data/upper,workdir=/data/work,userxattr o /merged",
+		"(?i)permission denied")
+
 	h.incus("create", "app", "replaced", "--volume", dir+":/data", "-c", "raw.seccomp=2\ndenylist")
 	h.failsWith("incus start replaced", "would have no effect")
 

@@ -270,8 +270,8 @@ func (r *Runtime) prepare(ctx context.Context, s Spec) (now running, cpus string
 	if err != nil {
 		return now, "", nil, err
 	}
-	if s.Syscalls.NoSetuid && s.Application != nil {
-		s.Syscalls.Deny = mountWithOptions + s.Syscalls.Deny
+	if err := s.denyOverlays(hasAppArmor()); err != nil {
+		return now, "", nil, err
 	}
 	provided, err := r.applicationMounts(s)
 	if err != nil {

@@ -1,6 +1,8 @@
 package runtime
 
 import (
+	"errors"
+	"os"
 	"strings"
 	"testing"
 )
@@ -48,6 +50,37 @@ func TestSetuidRulesIgnoreTheModeOfAnOpenThatCreatesNothing(t *testing.T) {
 	for rule := range strings.Lines(setuidCalls()) {
 		if call, _, _ := strings.Cut(rule, " "); (call == "open" || call == "openat") && strings.Count(rule, "[") != 2 {
 			t.Errorf("the rule has no condition on the flags: %s", rule)
+		}
+	}
+}
+
+func TestEveryContainerThatDeniesSetuidFilesIsKeptFromOverlays(t *testing.T) {
+	const seccomp, appArmor, refusal = "seccomp", "AppArmor", "refusal"
+	for _, c := range []struct {
+		program, raw string
+		hasAppArmor  bool
+		want         string
+	}{
+		{"busybox", "", true, appArmor},
+		{"busybox", "", false, seccomp},
+		{"busybox", "lxc.apparmor.profile=unconfined", true, seccomp},
+		{"systemd", "lxc.apparmor.profile=generated", true, appArmor},
+		{"systemd", "", false, refusal},
+		{"openrc", "", false, refusal},
+	} {
+		s := Spec{Root: t.TempDir(), Raw: c.raw, Syscalls: Syscalls{NoSetuid: true}}
+		sbin := s.Root + "/sbin/"
+		if err := errors.Join(os.Mkdir(sbin, 0o755), os.WriteFile(sbin+c.program, nil, 0o755), os.Symlink(c.program, sbin+"init")); err != nil {
+			t.Fatal(err)
+		}
+		got := appArmor
+		if err := s.denyOverlays(c.hasAppArmor); err != nil {
+			got = refusal
+		} else if strings.Contains(s.Syscalls.profile(), mountWithOptions) {
+			got = seccomp
+		}
+		if got != c.want {
+			t.Errorf("%+v: got %s", c, got)
 		}
 	}
 }

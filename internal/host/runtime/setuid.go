@@ -1,11 +1,14 @@
 package runtime
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"incusd/api"
 )
 
 // On an idmapped mount, the container's root writes as the host's root. The mount option nosuid does not keep it from setting the
@@ -42,12 +45,31 @@ func setuidCalls() string {
 }
 
 // An overlay file system with its upper directory on the mount copies the image's setuid files there, without any of those calls.
-// Seccomp cannot read the type of a mount, but an overlay needs options. systemd needs them too, so a system container has only the
-// AppArmor rule. Both rules depend on the denial of fsopen.
+// Seccomp cannot read the type of a mount, but an overlay needs options. So do the mounts of systemd and OpenRC, which can therefore
+// boot only with the AppArmor rule. Both rules depend on the denial of fsopen.
 const (
 	mountWithOptions = "mount errno 1 [4,0,SCMP_CMP_NE]\n"
 	noOverlayRule    = "deny mount fstype=overlay,"
 )
+
+// denyOverlays adds mountWithOptions where the container needs it. It fails if the container could not boot with that rule.
+func (s *Spec) denyOverlays(hostHasAppArmor bool) error {
+	hasRule := hostHasAppArmor && cmp.Or(rawValue(s.Raw, "apparmor.profile"), "generated") == "generated"
+	if !s.Syscalls.NoSetuid || hasRule && s.Application == nil {
+		return nil
+	}
+	if s.Application == nil {
+		files := newFileView(s.Root)
+		if _, hasOpenRC, _ := files.resolve("/sbin/openrc"); hasOpenRC || files.bootsSystemd() {
+			return api.Errorf(api.DriverUnavailable,
+				"Without AppArmor, a container with systemd or OpenRC cannot be kept from creating setuid files in a host directory").
+				WithHint("enable AppArmor, use a custom volume, make the disk read-only or, if you trust the container, " +
+					"unset the disk's security.setuid")
+		}
+	}
+	s.Syscalls.Deny = mountWithOptions + s.Syscalls.Deny
+	return nil
+}
 
 // checkSetuid refuses to add a mount that needs those rules to a container that was started without them.
 func (m Mount) checkSetuid(running Spec) error {
