@@ -40,9 +40,11 @@ func (d *dirDriver) CloneVolume(ctx context.Context, p Pool, from, to Volume) er
 		if err != nil {
 			return err
 		}
-		if err := guard.Spend(size); err != nil {
+		release, err := guard.Claim(ctx, size)
+		if err != nil {
 			return err
 		}
+		defer release()
 	}
 	return durable.WriteFS(root, func() error {
 		_, err := d.run(ctx, "cp", "--archive", "--reflink=auto", source, target)

@@ -3,7 +3,10 @@ package reserve
 import (
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"incusd/api"
 )
@@ -101,4 +104,30 @@ func TestPoolWithAnExhaustedResourceRefusesData(t *testing.T) {
 func TestPoolOfUnknownSizeRefusesNothing(t *testing.T) {
 	must(t, new(modelPool).write(mebibyte))
 	must(t, (&modelPool{PoolSpace: PoolSpace{Size: mebibyte}, err: errors.New("lvs has failed")}).write(mebibyte))
+}
+
+func TestClaimThatFitsOnlyAloneWaitsForTheOthers(t *testing.T) {
+	for written, want := range map[int64]error{0: nil, 200 * mebibyte: api.DiskFull} {
+		synctest.Test(t, func(t *testing.T) {
+			var free atomic.Int64
+			free.Store(320 * mebibyte)
+			measure := func() (PoolSpace, error) { return PoolSpace{Size: 400 * mebibyte, Free: free.Load()}, nil }
+			to, keeper := Destination{Pool: &Pool{Measure: measure}, Flush: func(string) error { return nil }}, &Keeper{}
+			release, err := keeper.Guard(to).Claim(t.Context(), 200*mebibyte)
+			must(t, err)
+			second := make(chan error, 1)
+			go func() {
+				_, err := keeper.Guard(to).Claim(t.Context(), 200*mebibyte)
+				second <- err
+			}()
+			if time.Sleep(time.Minute); len(second) > 0 {
+				t.Fatalf("the second claim has not waited: %v", <-second)
+			}
+			free.Add(-written)
+			release()
+			if err := <-second; !errors.Is(err, want) {
+				t.Errorf("after %d bytes: got %v, want %v", written, err, want)
+			}
+		})
+	}
 }

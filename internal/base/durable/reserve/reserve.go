@@ -14,6 +14,7 @@ import (
 	"os"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"incusd/api"
 	"incusd/internal/base/durable"
@@ -30,6 +31,8 @@ const (
 	loopMinimum = 32 << 20
 	// inodes is the number of inodes that stay free on the disk of the database.
 	inodes = 2048
+	// claimInterval is the pause after which a waiting Claim examines the disks again.
+	claimInterval = 200 * time.Millisecond
 )
 
 // A Destination is where a Guard's data go.
@@ -50,6 +53,8 @@ type Keeper struct {
 	Database string
 
 	guards atomic.Int64
+	// claimed is the sum of the bytes of all Claims that have not been released.
+	claimed atomic.Int64
 }
 
 // A Guard accounts for the writes of one operation. It is not safe for concurrent use. A nil Guard refuses nothing.
@@ -130,6 +135,30 @@ func (g *Guard) Spend(n int64) error {
 		return g.limit(n)
 	}
 	return nil
+}
+
+// Claim is Spend for a program that writes n bytes without reporting them. If those do not fit beside the claims of other
+// operations, it waits until these are released, or ctx ends. The caller must call release once the data are on the disk.
+func (g *Guard) Claim(ctx context.Context, n int64) (release func(), err error) {
+	claimed := &g.keeper.claimed
+	for {
+		others := claimed.Load()
+		if others > 0 && g.Check(n+others) != nil {
+			select {
+			case <-ctx.Done():
+				return nil, context.Cause(ctx)
+			case <-time.After(claimInterval):
+			}
+		} else if claimed.CompareAndSwap(others, others+n) {
+			break
+		}
+	}
+	release = func() { claimed.Add(-n) }
+	if err := g.Spend(n); err != nil {
+		release()
+		return nil, err
+	}
+	return release, nil
 }
 
 // Check fails as Spend does if n more bytes do not fit now, and does not count them.
