@@ -94,7 +94,7 @@ type Config struct {
 	// Routes is network.Routes. CheckSubnets requires it.
 	Routes func() ([]network.Route, error)
 	// ProbeGateways is network.ProbeGateways. Only the plan of a join calls it.
-	ProbeGateways func(ctx context.Context, gateways []netip.Addr) []netip.Addr
+	ProbeGateways func(ctx context.Context, gateways []netip.Addr) network.ProbeResults
 	// Failover answers the guards of members.
 	Failover *failover.Holder
 	// Exports exports and imports instances and volumes. StoredBackups has the archives that this member keeps.

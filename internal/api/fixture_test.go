@@ -33,6 +33,7 @@ import (
 	"incusd/internal/doctor/history"
 	"incusd/internal/doctor/metrics"
 	"incusd/internal/host/hardware"
+	"incusd/internal/host/network"
 	"incusd/internal/host/restic/restictest"
 	"incusd/internal/host/storage"
 	"incusd/internal/membership"
@@ -402,7 +403,7 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	b.server = New(Config{
 		Store: b.store, Tokens: tokens, Admission: service, Members: service,
 		Images: pictures, Audit: b.recorder(), RemoteCopies: remotecopy.New(remotecopy.Config{}),
-		ProbeGateways: func(context.Context, []netip.Addr) []netip.Addr { return nil },
+		ProbeGateways: func(context.Context, []netip.Addr) network.ProbeResults { return nil },
 		Exports:       exports.New(exports.Config{}), StoredBackups: exports.OpenStore(exports.StoreConfig{Dir: t.TempDir()}),
 		Instances: containers, VolumeSnapshots: snaps, Placement: placer, Moves: mover, Replication: replicas,
 		Evacuation: evacuator, Mesh: mesh.New(mesh.Config{Env: env, Peer: b.peer}),

@@ -110,23 +110,23 @@ func (s *Server) checkImportedSubnets(c *call, view *raftstore.View, plan *merge
 }
 
 // postGatewayProbe is where a member says which gateways of a joining server's bridges its host reaches.
-var postGatewayProbe = peer.Post[[]netip.Addr, []netip.Addr]("/internal/networks/gateway-probe")
+var postGatewayProbe = peer.Post[[]netip.Addr, network.ProbeResults]("/internal/networks/gateway-probe")
 
 // gatewayProbePost answers probeFromMembers: POST /internal/networks/gateway-probe.
-func (s *Server) gatewayProbePost(c *call, gateways []netip.Addr) ([]netip.Addr, error) {
+func (s *Server) gatewayProbePost(c *call, gateways []netip.Addr) (network.ProbeResults, error) {
 	return s.cfg.ProbeGateways(c.Context(), gateways), nil
 }
 
 // probeFromMembers returns the gateways that each member reaches, by its name. A witness gets no bridge, and is not asked.
-func (s *Server) probeFromMembers(ctx context.Context, view *raftstore.View, gateways []netip.Addr) map[string][]netip.Addr {
+func (s *Server) probeFromMembers(ctx context.Context, view *raftstore.View, gateways []netip.Addr) map[string]network.ProbeResults {
 	if len(gateways) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, network.ProbeTimeout+subnetCheckTimeout)
 	defer cancel()
 	members := collect.Filter(view.Members(), func(m *state.Member) bool { return !m.Witness })
-	local := func() ([]netip.Addr, error) { return s.cfg.ProbeGateways(ctx, gateways), nil }
-	reached := map[string][]netip.Addr{}
+	local := func() (network.ProbeResults, error) { return s.cfg.ProbeGateways(ctx, gateways), nil }
+	reached := map[string]network.ProbeResults{}
 	for _, result := range postGatewayProbe.CallEach(ctx, s.cfg.Peer, members, gateways, s.cfg.Store.ID(), local) {
 		reached[result.Member.Name] = result.Value // a member that is offline, or of an older version, proves nothing
 	}

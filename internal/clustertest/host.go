@@ -8,7 +8,6 @@ import (
 	"net/netip"
 
 	"incusd/api"
-	"incusd/internal/base/collect"
 	"incusd/internal/base/durable/reserve"
 	"incusd/internal/daemon"
 	"incusd/internal/host/hardware"
@@ -20,6 +19,7 @@ import (
 
 // host returns the fake host for a daemon with that configuration.
 func (s *Server) host(cfg daemon.Config) *daemon.Host {
+	addresses := []netip.Prefix{netip.MustParsePrefix("10.98.0.1/24"), netip.MustParsePrefix("2001:db8::1/64")}
 	host := &daemon.Host{
 		Pools:        s.Hardware,
 		Volumes:      s.Containers,
@@ -28,7 +28,7 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 		ACLs:         &s.Hardware.ACLs,
 		Forwards:     &s.Hardware.Forwards,
 		Mesh:         &s.WireGuard,
-		Addresses:    func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix("2001:db8::1/64")}, nil },
+		Addresses:    func() ([]netip.Prefix, error) { return addresses, nil },
 		Routes:       func() ([]network.Route, error) { return nil, nil },
 		CheckSubnets: func(_, _ network.Network, _ []network.Peer) ([]string, error) { return nil, nil },
 		FindOverlaps: func([]network.Network, []network.Peer) ([]network.Overlap, error) { return nil, nil },
@@ -43,8 +43,12 @@ func (s *Server) host(cfg daemon.Config) *daemon.Host {
 			return *cmp.Or(s.HostProblems.Load(), new([]api.HostProblem))
 		},
 
-		ProbeGateways: func(_ context.Context, gateways []netip.Addr) []netip.Addr {
-			return collect.Filter(gateways, func(gateway netip.Addr) bool { return s.Reaches.Get(gateway.String()) })
+		ProbeGateways: func(_ context.Context, gateways []netip.Addr) network.ProbeResults {
+			results := network.ProbeResults{}
+			for _, gateway := range gateways {
+				results[gateway] = s.Reaches.Get(gateway.String())
+			}
+			return results
 		},
 		Counters: func() (hardware.Counters, error) { return hardware.Counters{Memory: 1 << 30}, nil },
 		ContainerCounters: func(id string) (hardware.Counters, bool) {

@@ -59,7 +59,7 @@ type Host struct {
 	Routes       func() ([]network.Route, error)
 	FindOverlaps func(networks []network.Network, peers []network.Peer) ([]network.Overlap, error)
 	// ProbeGateways is network.ProbeGateways.
-	ProbeGateways func(ctx context.Context, gateways []netip.Addr) []netip.Addr
+	ProbeGateways func(ctx context.Context, gateways []netip.Addr) network.ProbeResults
 
 	Runtime instances.Runtime
 	// LXCVersion is "" on a host without LXC.

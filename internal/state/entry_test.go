@@ -352,7 +352,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case path == KindInstanceCreate+".Instance.Generation": // a new instance has its first owner
 	case strings.HasPrefix(path, KindMemberActivate) && strings.HasSuffix(path, ".Failed"): // only a report sets it
 	case strings.HasSuffix(path, ".Forward.Reserved"): // commands ignore it
-	case strings.HasSuffix(path, ".Forward.Lessees"), strings.HasSuffix(path, ".Forward.Routed"): // they are newer than the golden files
+	case strings.HasSuffix(path, ".Forward.Lessees"): // it is newer than the golden files
 	case strings.HasSuffix(path, ".scheduledPart"): // it is not encoded
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)

@@ -109,7 +109,7 @@ const (
 	FeatureLeasedTargets     Feature = 6 // the target of a forward is reserved for its project also if it is a DHCP lease
 	FeatureRelayCheck        Feature = 6 // no proxy device, and no forward of one member, can bypass a rule on the client's address
 	FeatureRevocations       Feature = 6 // revocations are counted, so that they are backed up at once
-	FeatureRoutedForwards    Feature = 6 // Forward.Routed, and the key redundant_route
+	FeatureRoutedForwards    Feature = 6 // the key redundant_route; beside an overlay, HostAddresses.Subnets has all subnets
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery
 	FeatureSetuidOption      Feature = 6 // security.setuid on disks
 	FeatureStartedWith       Feature = 6 // Instance.StartedWith

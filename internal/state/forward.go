@@ -29,9 +29,6 @@ type Forward struct {
 	// Lessees maps the targets that are DHCP leases of an ordinary bridge to the MAC addresses that have them. A body adds to
 	// the stored ones. Command version 6 introduced it.
 	Lessees map[string]string `json:"lessees,omitempty"`
-	// Routed is true for a cluster-wide forward whose address was outside the members' subnets at its creation. An update keeps
-	// it. Command version 6 introduced it.
-	Routed bool `json:"routed,omitempty"`
 }
 
 // A ForwardKey identifies a forward.
@@ -80,16 +77,27 @@ func (f *Forward) Targets() []netip.Addr {
 	return all
 }
 
-// MayFailWith reports whether clients may lose the forward while a member is down. An announcement does not change the route of
-// a router, and the cluster cannot see to which member that route leads.
-func (f *Forward) MayFailWith(member string) bool {
-	isRedundant, _ := api.ParseBool(f.Config[api.ForwardRedundantRouteKey])
-	return f.MemberID == member || f.Routed && !isRedundant
+// mayFailWith reports whether clients may lose a forward while a member is down. A cluster-wide one survives if another member can
+// announce its address in a subnet. An announcement does not change the route of a router, and the cluster cannot see to which
+// member that route leads.
+func (v *View) mayFailWith(f *Forward, member string) bool {
+	if f.MemberID != "" {
+		return f.MemberID == member
+	}
+	if isRedundant, _ := api.ParseBool(f.Config[api.ForwardRedundantRouteKey]); isRedundant || !v.Has(FeatureRoutedForwards) {
+		return false
+	}
+	listen, _ := netip.ParseAddr(f.Listen) // the command has validated it
+	// The announcing member reports a floating address as a subnet of one address.
+	hasListen := func(subnet netip.Prefix) bool { return !subnet.IsSingleIP() && subnet.Contains(listen) }
+	return !slices.ContainsFunc(v.Hosts(), func(m *Member) bool {
+		return m.ID != member && slices.ContainsFunc(v.HostSubnets(m.ID), hasListen)
+	})
 }
 
 // requires returns the newest feature among the fields that are set.
 func (f *Forward) requires() Feature {
-	return max(requiredIf(len(f.Lessees) > 0, FeatureLeasedTargets), requiredIf(f.Routed, FeatureRoutedForwards))
+	return requiredIf(len(f.Lessees) > 0, FeatureLeasedTargets)
 }
 
 // URL returns the forward's URL in the API. network is its network.
@@ -185,7 +193,6 @@ func applyForwardUpdate(tx *transaction, b *ForwardUpdate) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.Routed = old.Routed
 	forwardTable.put(tx, f)
 	tx.emitForward(f, network, "updated")
 	return nil, nil

@@ -23,7 +23,8 @@ func (e *Entity) IsIsolated() bool {
 type HostAddresses struct {
 	MemberID  string   `json:"member_id"`
 	Addresses []string `json:"addresses"`
-	// Subnets has the subnets of the addresses, which ACLs do not take for the internet.
+	// Subnets has the subnets of the addresses, which ACLs do not take for the internet. While there is an overlay, it also has the
+	// host's other subnets, in which the member can announce a floating address.
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
 }
 
@@ -62,16 +63,13 @@ func applyHostAddresses(tx *transaction, b *HostAddresses) (any, error) {
 	if _, ok := activeMember(tx.Txn, b.MemberID); !ok {
 		return nil, refuse(api.MemberNotFound)
 	}
-	if len(b.Addresses) > MaxHostAddresses {
-		return nil, api.Errorf(api.TooLarge, "The host has %d addresses, the limit is %d", len(b.Addresses), MaxHostAddresses)
+	if count := max(len(b.Addresses), len(b.Subnets)); count > MaxHostAddresses {
+		return nil, api.Errorf(api.TooLarge, "The host has %d addresses, the limit is %d", count, MaxHostAddresses)
 	}
 	for _, text := range b.Addresses {
 		if a, err := netip.ParseAddr(text); err != nil || a.Zone() != "" {
 			return nil, badRequest("Not an IP address %.80q", text)
 		}
-	}
-	if len(b.Subnets) > len(b.Addresses) {
-		return nil, badRequest("The host has more subnets than addresses")
 	}
 	row := *b
 	hostAddressTable.put(tx, &row)

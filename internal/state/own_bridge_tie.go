@@ -45,11 +45,11 @@ func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
 		return tie
 	}
 	forwards := b.overlayForwardsTo(i)
-	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return !f.MayFailWith(i.MemberID) }) {
+	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return !b.view.mayFailWith(f, i.MemberID) }) {
 		return HostTie{}
 	}
 	network, _ := b.view.Entity(forwards[0].NetworkID)
-	if forwards[0].Routed {
+	if forwards[0].MemberID == "" {
 		return b.routedTie(forwards[0], network)
 	}
 	return HostTie{
@@ -68,7 +68,8 @@ func (b *OwnBridges) routedTie(f *Forward, network *Entity) HostTie {
 		}
 	}
 	return HostTie{
-		Cause: fmt.Sprintf("its address %s is outside the members' subnets, and fails with the member to which the router leads it", f.Listen),
+		Cause: fmt.Sprintf("its address %s is outside the other members' subnets, and fails with the member to which the router leads it",
+			f.Listen),
 		Remedy: fmt.Sprintf("use an unused address of the LAN or, if the router chooses a member that is up, "+
 			"declare that: incus network forward set %s %s %s=true%s",
 			network.Name, f.Listen, api.ForwardRedundantRouteKey, api.ProjectFlag(network.Project)),

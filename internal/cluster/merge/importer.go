@@ -64,7 +64,7 @@ type Config struct {
 	// Routes is network.Routes.
 	Routes func() ([]network.Route, error)
 	// ProbeGateways is network.ProbeGateways.
-	ProbeGateways func(ctx context.Context, gateways []netip.Addr) []netip.Addr
+	ProbeGateways func(ctx context.Context, gateways []netip.Addr) network.ProbeResults
 	// PIDOf returns the process ID of an instance's container; 0 if it is stopped.
 	PIDOf func(id string) (int, error)
 	// CheckRestart returns why Restart would fail, as far as that is known.
@@ -162,7 +162,7 @@ func (m *Importer) Inventory(ctx context.Context) (*Inventory, error) {
 
 // CheckReceived probes the subnets that this server gets from the cluster, and adds the findings to plan.
 func (m *Importer) CheckReceived(ctx context.Context, plan *api.JoinPlan, received Exposures) {
-	received.Judge(plan, "the cluster", map[string][]netip.Addr{"this server": m.cfg.ProbeGateways(ctx, received.Gateways())})
+	received.Judge(plan, "the cluster", map[string]network.ProbeResults{"this server": m.cfg.ProbeGateways(ctx, received.Gateways())})
 }
 
 // Prepare freezes this server's state, and plans its import into the cluster. It records a plan that has no conflicts. If the join

@@ -301,10 +301,10 @@ func (p *planner) importForwards() {
 		p.checkTargets(r, &f, &own, theirs)
 		f.NetworkID, f.Lessees = theirs.ID, nil      // the new member reports them again, once the cluster can store them
 		if f.MemberID != "" || !theirs.IsOverlay() { // a floating address stays one
-			f.MemberID, f.Routed = p.req.MemberID, false
+			f.MemberID = p.req.MemberID
 		}
 		if !p.cluster.Has(state.FeatureRoutedForwards) { // it becomes like the cluster's own forwards
-			f.Routed, f.Config = false, maps.Clone(f.Config)
+			f.Config = maps.Clone(f.Config)
 			delete(f.Config, api.ForwardRedundantRouteKey)
 		}
 		p.add(r, w.needs, state.JoinImport{Forward: &f})

@@ -1,6 +1,7 @@
 package merge
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -407,17 +408,21 @@ func TestBridgeCapturesNoSubnetOfTheOtherSide(t *testing.T) {
 					w.instance(state.Instance{Name: "db-" + w.member, Devices: devices{"eth0": nicOn("srvbr0")}})
 				}
 			}
-			for isRouted, want := range map[bool]string{true: c.conflict, false: c.warning} {
+			dropped := cmp.Or(c.conflict, c.warning)
+			for probe, want := range map[string]string{"answered": c.conflict, "unroutable": c.warning, "dropped": dropped} {
+				isRouted := probe == "answered"
 				plan := planFor(server.inventory(), cluster, Request{})
-				exposures, reached := slices.Concat(plan.Exported, plan.Received), map[string][]netip.Addr{}
-				if isRouted {
-					reached["server1"] = exposures.Gateways()
+				exposures, reached := slices.Concat(plan.Exported, plan.Received), network.ProbeResults{}
+				for _, gateway := range exposures.Gateways() {
+					if probe != "dropped" {
+						reached[gateway] = isRouted
+					}
 				}
-				exposures.Judge(&plan.JoinPlan, side, reached)
+				exposures.Judge(&plan.JoinPlan, side, map[string]network.ProbeResults{"server1": reached})
 				got, isNamed := summary(plan), want != "" && side != "both"
 				hasRemedy := strings.Contains(got, "The subnet "+want) && strings.Contains(got, "srvbr0 bridge.mode=overlay")
 				if isNamed != hasRemedy || (isNamed && isRouted) != (len(plan.Conflicts) > 0) {
-					t.Errorf("%s on %s, routed %t:\n%s", name, side, isRouted, got)
+					t.Errorf("%s on %s, probe %s:\n%s", name, side, probe, got)
 				}
 			}
 		}
@@ -517,19 +522,19 @@ func TestImportHasNoFieldsThatAnOlderClusterCannotDecode(t *testing.T) {
 	}
 }
 
-func TestForwardStaysRoutedOnlyIfTheClusterKnowsThat(t *testing.T) {
+func TestRouteStaysDeclaredRedundantOnlyIfTheClusterKnowsThat(t *testing.T) {
 	for version, isKept := range map[int]bool{5: false, 6: true} {
 		server := newWorld(t, "own")
 		server.bridge("net", config{"ipv4.address": "10.5.0.1/24", "bridge.mode": "overlay"})
 		server.do(state.KindForwardCreate, state.ForwardCreate{Forward: state.Forward{
 			ForwardKey: state.ForwardKey{NetworkID: server.id(state.EntityNetwork, "default", "", "net"), Listen: "198.51.100.1"},
-			Config:     config{api.ForwardRedundantRouteKey: "true"}, Routed: true,
+			Config:     config{api.ForwardRedundantRouteKey: "true"},
 		}})
 		plan := planFor(server.inventory(), newWorldAt(t, "theirs", version), Request{})
 		if len(plan.Conflicts) > 0 {
 			t.Fatalf("format %d:\n%s", version, summary(plan))
 		}
-		if f := plan.Steps[len(plan.Steps)-1].Import.Forward; f.Routed != isKept || (len(f.Config) > 0) != isKept {
+		if f := plan.Steps[len(plan.Steps)-1].Import.Forward; (len(f.Config) > 0) != isKept {
 			t.Errorf("format %d: the row is %+v", version, f)
 		}
 	}

@@ -22,13 +22,17 @@ func (all Exposures) Gateways() []netip.Addr {
 	return collect.Filter(collect.Map(all, func(e network.Exposure) netip.Addr { return e.Gateway }), netip.Addr.IsValid)
 }
 
-// Judge adds a conflict to plan for each subnet whose gateway a host has reached, and a warning for each other one without NAT.
-// reached has the results of the probes by the host's name. owner is the side that has the bridges, such as "the cluster".
-func (all Exposures) Judge(plan *api.JoinPlan, owner string, reached map[string][]netip.Addr) {
+// Judge adds a conflict to plan for each subnet whose gateway a host has reached. It adds a warning for each other one, unless that
+// has NAT and all hosts have proved that no route leads to it. probes has the results by the host's name. owner is the side that has
+// the bridges, such as "the cluster".
+func (all Exposures) Judge(plan *api.JoinPlan, owner string, probes map[string]network.ProbeResults) {
 	for _, e := range all {
 		var hosts []string
-		for host, gateways := range reached {
-			if slices.Contains(gateways, e.Gateway) {
+		mayBeRouted := false
+		for host, results := range probes {
+			isReached, isKnown := results[e.Gateway]
+			mayBeRouted = mayBeRouted || !isKnown
+			if isReached {
 				hosts = append(hosts, host)
 			}
 		}
@@ -44,6 +48,9 @@ func (all Exposures) Judge(plan *api.JoinPlan, owner string, reached map[string]
 		} else if !e.HasNAT {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s has no NAT, and each member gets its own bridge for it. "+
 				"If other members must reach its containers, %s", subject, remedy))
+		} else if mayBeRouted {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("%s did not answer a probe, which is normal unless the router leads it "+
+				"to one host. If the other side reaches its containers that way, %s", subject, remedy))
 		}
 	}
 }

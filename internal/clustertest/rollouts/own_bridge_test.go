@@ -307,16 +307,13 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
 			c.launchOnBridge("web", protected()...)
 			c.awaitHolders("web", "m1")
-			for _, name := range []string{"m1", "m2", "m3"} {
-				c.host(name).Hardware.Forwards.Routed.Store(true)
-			}
-			const path, cause = "/1.0/networks/br0/forwards/10.98.0.5", "10.98.0.5 is outside the members' subnets"
-			forward := map[string]any{"listen_address": "10.98.0.5", "config": api.ConfigMap{"target_address": "web"}}
+			const path, cause = "/1.0/networks/br0/forwards/10.97.0.5", "10.97.0.5 is outside the other members' subnets"
+			forward := map[string]any{"listen_address": "10.97.0.5", "config": api.ConfigMap{"target_address": "web"}}
 			c.must(c.Leader().Do(c.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
 			c.must(c.Leader().Do(c.Context(), "PUT", path, forward, nil))
 			r := c.replica("web")
 			c.must(fixture.CheckEqual(r.Failover, api.FailoverUnprotected))
-			fixture.RequireMentions(c.t, errors.New(r.FailoverReason), cause, "forward set br0 10.98.0.5 redundant_route=true")
+			fixture.RequireMentions(c.t, errors.New(r.FailoverReason), cause, "forward set br0 10.97.0.5 redundant_route=true")
 			fixture.RequireMentions(c.t, c.tryStart(reboot("m2")), cause)
 
 			declare := func(value string) error {

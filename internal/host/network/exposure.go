@@ -5,11 +5,11 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
+
+	"incusd/internal/base/wait"
 )
 
 const (
@@ -44,9 +44,13 @@ func Exposures(before, next Network) (all []Exposure) {
 	return all
 }
 
-// ProbeGateways returns the subset of the gateways that this host reaches on another host, through its present routes. It opens a
-// TCP connection to each, and sends no data. A refused connection proves the route too. It blocks for ProbeTimeout at most.
-func ProbeGateways(ctx context.Context, gateways []netip.Addr) []netip.Addr {
+// ProbeResults says whether a host reaches each gateway on another host. A gateway is absent if its probe has proved nothing, as
+// when a firewall drops or rejects it.
+type ProbeResults map[netip.Addr]bool
+
+// ProbeGateways tries to reach the gateways through this host's present routes. It opens a TCP connection to each, and sends no data.
+// A refused connection proves the route too. It blocks for ProbeTimeout at most.
+func ProbeGateways(ctx context.Context, gateways []netip.Addr) ProbeResults {
 	r, err := readRouting(nil)
 	if err != nil {
 		return nil // Routes reports the failure to the same join
@@ -56,25 +60,28 @@ func ProbeGateways(ctx context.Context, gateways []netip.Addr) []netip.Addr {
 
 func (r routing) probe(
 	ctx context.Context, gateways []netip.Addr, dial func(ctx context.Context, network, address string) (net.Conn, error),
-) []netip.Addr {
+) ProbeResults {
 	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
-	reached := make([]netip.Addr, min(len(gateways), maxProbes))
-	var probes sync.WaitGroup
-	for n, gateway := range gateways[:len(reached)] {
+	gateways = gateways[:min(len(gateways), maxProbes)]
+	outcomes := wait.All(gateways, func(gateway netip.Addr) error {
 		if !gateway.IsGlobalUnicast() || r.hasAddress(gateway) {
-			continue
+			return syscall.ENETUNREACH // no route leads it to another host
 		}
-		probes.Go(func() {
-			conn, err := dial(ctx, "tcp", netip.AddrPortFrom(gateway, probePort).String())
-			if err == nil {
-				_ = conn.Close()
-			}
-			if err == nil || errors.Is(err, syscall.ECONNREFUSED) {
-				reached[n] = gateway
-			}
-		})
+		conn, err := dial(ctx, "tcp", netip.AddrPortFrom(gateway, probePort).String())
+		if err == nil {
+			_ = conn.Close()
+		}
+		return err
+	})
+	results := ProbeResults{}
+	for n, err := range outcomes {
+		switch {
+		case err == nil, errors.Is(err, syscall.ECONNREFUSED):
+			results[gateways[n]] = true
+		case errors.Is(err, syscall.ENETUNREACH):
+			results[gateways[n]] = false
+		}
 	}
-	probes.Wait()
-	return slices.DeleteFunc(reached, func(gateway netip.Addr) bool { return !gateway.IsValid() })
+	return results
 }

@@ -2,9 +2,9 @@ package network
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/netip"
-	"slices"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -24,6 +24,8 @@ func TestOnlyAnAnswerOfAnotherHostProvesARoute(t *testing.T) {
 				return nil, &net.OpError{Err: syscall.ECONNREFUSED}
 			case "10.2.0.1:8443":
 				return nil, &net.OpError{Err: syscall.EHOSTUNREACH}
+			case "10.6.0.1:8443":
+				return nil, &net.OpError{Err: syscall.ENETUNREACH}
 			case "10.3.0.1:8443", "10.4.0.1:8443":
 				<-ctx.Done()
 				return nil, ctx.Err()
@@ -32,11 +34,14 @@ func TestOnlyAnAnswerOfAnotherHostProvesARoute(t *testing.T) {
 			return nil, syscall.EINVAL
 		}
 		r := routing{addresses: []hostAddress{{netip.MustParsePrefix("10.5.0.1/24"), "br0"}}}
-		texts := []string{"10.3.0.1", "10.4.0.1", "10.1.0.1", "fd42::1", "10.2.0.1", "10.5.0.1", "127.0.0.1", "169.254.0.1", "0.0.0.0"}
+		texts := []string{"10.3.0.1", "10.4.0.1", "10.2.0.1", "10.1.0.1", "fd42::1", "10.6.0.1", "10.5.0.1", "127.0.0.1", "169.254.0.1", "0.0.0.0"}
 		gateways, begun := collect.Map(texts, netip.MustParseAddr), time.Now()
-		reached := r.probe(t.Context(), append(gateways, netip.Addr{}), dial)
-		if !slices.Equal(reached, gateways[2:4]) || time.Since(begun) != ProbeTimeout {
-			t.Errorf("%v were reached after %v", reached, time.Since(begun))
+		want := ProbeResults{gateways[3]: true, gateways[4]: true}
+		for _, unrouted := range gateways[5:] {
+			want[unrouted] = false
+		}
+		if got := r.probe(t.Context(), gateways, dial); !maps.Equal(got, want) || time.Since(begun) != ProbeTimeout {
+			t.Errorf("the results are %v after %v", got, time.Since(begun))
 		}
 	})
 }

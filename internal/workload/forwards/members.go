@@ -73,19 +73,17 @@ func (s *Service) inspectAll(ctx context.Context, view *raftstore.View, key stat
 	return onMembers(ctx, s, view, key, inspect, func() (Inspection, error) { return s.Inspect(ctx, listen, floating) })
 }
 
-// locate completes a new forward by its address. A cluster-wide one belongs to a member that has the address, and is routed
-// if no member that responds has it in a subnet. It fails if a member cannot serve the forward.
+// locate completes a new forward by its address. A cluster-wide one belongs to a member that has the address. It fails if a
+// member cannot serve the forward.
 func (s *Service) locate(ctx context.Context, view *raftstore.View, f *state.Forward, listen netip.Addr) error {
 	answers := s.inspectAll(ctx, view, f.ForwardKey, listen)
 	var owners []*state.Member
 	var neighbor string
-	var isOnLAN bool
 	for _, a := range answers {
 		if a.Value.Local {
 			owners = append(owners, a.Member)
 		}
 		neighbor = max(neighbor, a.Value.Neighbor)
-		isOnLAN = isOnLAN || a.Value.InSubnet
 	}
 	switch {
 	case len(owners) > 1:
@@ -102,7 +100,6 @@ func (s *Service) locate(ctx context.Context, view *raftstore.View, f *state.For
 				WithHint("install the nftables package")
 		}
 	}
-	f.Routed = f.MemberID == "" && !isOnLAN && view.Has(state.FeatureRoutedForwards)
 	return nil
 }
 

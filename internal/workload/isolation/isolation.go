@@ -52,6 +52,8 @@ type reconciler struct {
 	mayExist bool
 	// reports spaces the reports while no network is isolated.
 	reports controller.Period
+	// hadOverlay says whether the cluster had an overlay in the last pass.
+	hadOverlay bool
 }
 
 func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
@@ -64,9 +66,11 @@ func (r *reconciler) pass(ctx context.Context, pass *controller.Pass) error {
 		return errors.Join(r.SetChain(ctx, chain), r.report(ctx, pass.View.View))
 	}
 	err := r.removeChain(ctx, chain)
-	if r.reports.Begin() || len(pass.View.ClosedProjects()) > 0 {
+	hasOverlay := len(pass.View.Overlays()) > 0
+	if r.reports.Begin() || len(pass.View.ClosedProjects()) > 0 || hasOverlay && !r.hadOverlay {
 		err = errors.Join(err, r.report(ctx, pass.View.View))
 	}
+	r.hadOverlay = hasOverlay && err == nil
 	pass.RepeatAt(r.reports.End())
 	return err
 }
@@ -97,12 +101,15 @@ func (r *reconciler) report(ctx context.Context, view *state.View) error {
 		return err
 	}
 	body := state.HostAddresses{MemberID: r.Env.Store.ID()}
-	known := view.HostAddresses(body.MemberID)
+	known, hasOverlay := view.HostAddresses(body.MemberID), len(view.Overlays()) > 0
 	for _, subnet := range addresses {
 		a := subnet.Addr()
 		// A known address stays, because the local view may be too old to show an isolated network.
-		if isolates || egress.IsPublic(a) || slices.Contains(known, a.String()) {
+		isReported := isolates || egress.IsPublic(a) || slices.Contains(known, a.String())
+		if isReported {
 			body.Addresses = append(body.Addresses, a.String())
+		}
+		if isReported || hasOverlay && !subnet.IsSingleIP() { // a floating address would change the row with each move
 			body.Subnets = append(body.Subnets, subnet.Masked())
 		}
 	}
