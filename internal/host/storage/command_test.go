@@ -66,7 +66,7 @@ func TestCommandsOfZFSForAPoolInAFile(t *testing.T) {
 	r := &recorder{answers: map[string]string{
 		"zfs get -H -s local -o value incus:pool": "m1-id1\n", "zfs get -H -s local -o value incus:made": "m1-id1\n", "zfs get -H -p": "10\n20\n",
 	}}
-	d := &zfsDriver{host{t.TempDir(), r.run}}
+	d := &zfsDriver{host: host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"size": "1GiB"}}
 	must(t, d.CheckPool(t.Context(), p))
 	r.requireCalls(t, "zpool list -H -o name")
@@ -140,7 +140,7 @@ func TestZFSDestroysOnlyItsOwnDatasets(t *testing.T) {
 				r.fail[call] = true
 			}
 			p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x"}}
-			checkDeletePool(t, &zfsDriver{host{t.TempDir(), r.run}}, p, c.kept)
+			checkDeletePool(t, &zfsDriver{host: host{t.TempDir(), r.run}}, p, c.kept)
 			r.requireCalls(t, c.want...)
 		})
 	}
@@ -150,14 +150,14 @@ func TestAnotherZPoolOfThatNameStays(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get": "-\n"}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"size": "1GiB"}}
-	checkDeletePool(t, &zfsDriver{host{t.TempDir(), r.run}}, p, "local")
+	checkDeletePool(t, &zfsDriver{host: host{t.TempDir(), r.run}}, p, "local")
 	r.requireCalls(t, "zfs get -H -s local -o value incus:pool local")
 }
 
 func TestCommandsOfZFSForADataset(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get -H -o value incus:pool": "-\n"}, fail: map[string]bool{"zfs list": true}}
-	d := &zfsDriver{host{t.TempDir(), r.run}}
+	d := &zfsDriver{host: host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x"}}
 	must(t, d.CheckPool(t.Context(), p))
 	r.requireCalls(t, "zfs list -H -r -o name tank/x", "zfs get -H -o value incus:pool tank")
@@ -184,7 +184,7 @@ func TestCommandsOfZFSForADataset(t *testing.T) {
 func TestZFSPoolIsPresentOnlyWithItsProperty(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get -H -s local -o value incus:pool": "m2-id1\n"}, fail: map[string]bool{}}
-	d := &zfsDriver{host{t.TempDir(), r.run}}
+	d := &zfsDriver{host: host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"source": "tank/x", "zfs.pool_name": "tank/x"}}
 	requireError(t, d.MountPool(t.Context(), p), api.Unavailable, "isn't the storage pool")
 	r.requireCalls(t, "zpool list -H -o name", "zpool import tank", "zfs get -H -s local -o value incus:pool tank/x", "zpool export tank")
@@ -197,7 +197,7 @@ func TestZFSPoolIsPresentOnlyWithItsProperty(t *testing.T) {
 func TestForeignZFSVolumeIsKept(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{}}
-	d := &zfsDriver{host{t.TempDir(), r.run}}
+	d := &zfsDriver{host: host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{}}
 	v := Volume{Project: "default", Name: "v", ContentType: api.VolumeBlock, Config: map[string]string{"size": "1MiB"}}
 	requireError(t, d.CheckVolume(t.Context(), p, v), api.Conflict, "local/custom/default_v")
@@ -369,7 +369,7 @@ func TestInterruptedLookupIsNotTakenForAbsence(t *testing.T) {
 	}
 	stateDir := t.TempDir()
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Config: map[string]string{"source": "x"}}
-	for _, d := range []driver{&lvmDriver{host{stateDir, slow}}, &zfsDriver{host{stateDir, slow}}} {
+	for _, d := range []driver{&lvmDriver{host{stateDir, slow}}, &zfsDriver{host: host{stateDir, slow}}} {
 		if _, err := d.DeletePool(t.Context(), p); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%T: %v", d, err)
 		}
@@ -407,7 +407,7 @@ func TestCommandsOfZFSForTheKeysOfVolumes(t *testing.T) {
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{}}
 	v := Volume{Project: "default", Name: "v", ContentType: api.VolumeBlock, Config: map[string]string{"size": "500MB", "zfs.blocksize": "64KiB", "zfs.reserve_space": "on"}}
 	r := &recorder{answers: map[string]string{}}
-	d := &zfsDriver{host{"/state", r.run}}
+	d := &zfsDriver{host: host{"/state", r.run}}
 	must(t, d.CreateVolume(t.Context(), p, v, nil))
 	r.requireCalls(t, "zfs create -o incus:made=m1-id1 -o volblocksize=65536 -V 500039680 local/custom/default_v")
 	next := v
@@ -508,7 +508,7 @@ func deleteError(t *testing.T, d driver, p Pool, v Volume) error {
 func TestCommandsOfZFSForInstances(t *testing.T) {
 	t.Parallel()
 	r := &recorder{answers: map[string]string{"zfs get -H -s local": "m1-id1\n", "zfs get -H -o value guid": "77\n"}}
-	d := &zfsDriver{host{t.TempDir(), r.run}}
+	d := &zfsDriver{host: host{t.TempDir(), r.run}}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Driver: "zfs", Config: map[string]string{"volume.zfs.use_refquota": "true"}}
 	image, one, two := ImageVolume("f"), ContainerVolume("1"), ContainerVolume("2")
 	at := image.staging().pathIn(d.mountpoint(p))

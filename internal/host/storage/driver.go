@@ -21,7 +21,7 @@ type driver interface {
 var driverNames = []string{"btrfs", "dir", "lvm", "zfs"}
 
 func newDrivers(h host) map[string]driver {
-	return map[string]driver{"btrfs": newBtrfsDriver(h), "dir": newDirDriver(h), "lvm": &lvmDriver{h}, "zfs": &zfsDriver{h}}
+	return map[string]driver{"btrfs": newBtrfsDriver(h), "dir": newDirDriver(h), "lvm": &lvmDriver{h}, "zfs": &zfsDriver{host: h}}
 }
 
 // FormatsVolumes reports whether the pools of a driver have Features.FormatsVolumes.

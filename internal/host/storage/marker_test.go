@@ -244,7 +244,7 @@ func TestVolumeIsNotRenamedOverAnotherOne(t *testing.T) {
 	// The tools of the next two are not run. The recorded answer says that the new name is taken.
 	r := &recorder{}
 	p := Pool{ID: "id1", Owner: "m1", Name: "local", Config: map[string]string{}}
-	requireError(t, updateVolume(t.Context(), (&zfsDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")
+	requireError(t, updateVolume(t.Context(), (&zfsDriver{host: host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")
 	r.requireCalls(t, "zfs list -H -o name local/custom/"+renamed.diskName(), "zfs list -H -o name local/custom/"+data.diskName())
 	r.answers = map[string]string{"lvs": logicalName(data) + "\n" + logicalName(renamed) + "\n"}
 	requireError(t, updateVolume(t.Context(), (&lvmDriver{host{"/state", r.run}}), p, data, renamed), api.Conflict, "already exists")

@@ -1,11 +1,15 @@
 package storage
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"incusd/internal/base/wait"
 )
 
 func runZFS(t *testing.T, m *Manager, args ...string) {
@@ -121,4 +125,33 @@ func TestEncryptedPoolNeedsAFixedZFSModule(t *testing.T) {
 			}
 		}
 	}
+}
+
+// A restore deletes the former root volume in the background, so the deletion of its snapshot can coincide with that.
+func TestConformanceZFSConcurrentDeletionsKeepEachOthersPromotions(t *testing.T) {
+	withPools(t, []string{"zfs"}, func(t *testing.T, m *Manager, p Pool) {
+		ctx, former, restored, d := t.Context(), ContainerVolume("former"), ContainerVolume("restored"), m.drivers["zfs"].(*zfsDriver)
+		must(t, errors.Join(m.CreateVolume(ctx, p, former, nil), m.CloneVolume(ctx, p, former, former.Snapshot("s"))))
+		must(t, m.CloneVolume(ctx, p, SnapshotVolume("s"), restored))
+		run := d.run
+		d.run = func(ctx context.Context, name string, args ...string) (string, error) {
+			// Both deletions list the clones first. Then the restored volume is promoted, and then the deleted snapshot.
+			delay := map[string]time.Duration{"promote": 100, "destroy": 300}[args[0]]
+			if args[0] == "promote" && strings.HasSuffix(args[1], deletedSuffix) {
+				delay *= 2
+			}
+			time.Sleep(delay * time.Millisecond)
+			if args[0] == "rename" {
+				defer time.Sleep(50 * time.Millisecond)
+			}
+			return run(ctx, name, args...)
+		}
+		must(t, errors.Join(wait.All([]Volume{former, SnapshotVolume("s")}, func(v Volume) error { return m.DeleteVolume(ctx, p, v) })...))
+		d.run = run
+		if left := remainingVolumes(t, m, p); len(left) != 1 {
+			t.Errorf("datasets: %v", left)
+		}
+		must(t, m.DeleteVolume(ctx, p, restored))
+		requireEmptyPool(t, m, p)
+	})
 }

@@ -83,6 +83,7 @@ func (d *zfsDriver) discard(ctx context.Context, p Pool, name, renamed string) e
 	} else if !owned {
 		return api.Errorf(api.Conflict, "The dataset '%s' does not belong to the pool", name).WithHint("rename it; its contents are unchanged")
 	}
+	defer d.lineage.RLock(p.ID)()
 	_, err := d.run(ctx, "zfs", "rename", name, renamed)
 	if errors.Is(err, syscall.ENOSPC) {
 		// This may use more of the zpool's reserve than a rename, but fails if the volume has clones.
@@ -162,6 +163,11 @@ type datasetUse struct {
 	held      string   // a snapshot with a hold, if any
 }
 
+// allowsPromotion reports whether the dataset's only clone could take over its only snapshot. That of an image stays.
+func (l datasetUse) allowsPromotion() bool {
+	return len(l.snapshots) == 1 && len(l.clones) == 1 && !strings.HasSuffix(l.snapshots[0], imageSnapshot)
+}
+
 func (d *zfsDriver) useOf(ctx context.Context, dataset string) (l datasetUse, err error) {
 	listing, err := d.run(ctx, "zfs", "list", "-H", "-p", "-d", "1", "-t", "filesystem,volume,snapshot", "-s", "createtxg",
 		"-o", "name,origin,written,clones,userrefs", dataset)
@@ -194,7 +200,14 @@ func (d *zfsDriver) useOf(ctx context.Context, dataset string) (l datasetUse, er
 // reclaim destroys a deleted volume or, if it has clones, frees the data written since its last snapshot. It returns the datasets
 // that may have become reclaimable. fresh says that the volume has just been deleted, which allows its promotion.
 func (d *zfsDriver) reclaim(ctx context.Context, p Pool, name string, fresh bool) (affected []string, err error) {
+	unlock := d.lineage.RLock(p.ID)
+	defer func() { unlock() }()
 	l, err := d.useOf(ctx, name)
+	if err == nil && l.allowsPromotion() {
+		unlock()
+		unlock = d.lineage.Lock(p.ID)
+		l, err = d.useOf(ctx, name)
+	}
 	switch {
 	case err != nil:
 		return nil, err
@@ -204,7 +217,7 @@ func (d *zfsDriver) reclaim(ctx context.Context, p Pool, name string, fresh bool
 		affected = l.origins
 	case strings.HasSuffix(l.snapshots[len(l.snapshots)-1], imageSnapshot): // images do not change
 		return nil, nil
-	case len(l.snapshots) == 1 && len(l.clones) == 1 && d.promote(ctx, p, l.clones[0]):
+	case l.allowsPromotion() && d.promote(ctx, p, l.clones[0]):
 		affected = append(l.origins, l.clones[0])
 	default:
 		if l.modified {

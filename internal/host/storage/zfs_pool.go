@@ -8,11 +8,17 @@ import (
 	"strings"
 
 	"incusd/api"
+	"incusd/internal/base/lock"
 )
 
 // zfsDriver keeps a pool in an empty dataset, or in a zpool that it creates in a loop file or on a block device. Volumes
 // are datasets or zvols. Every dataset that the driver creates has the pool's key in a user property from the start.
-type zfsDriver struct{ host }
+type zfsDriver struct {
+	host
+	// lineage has a lock for each pool. A promotion changes which datasets are clones of which, so it excludes the destructions and
+	// renames of the pool, which share the lock. Otherwise "zfs destroy -r" could meet a live volume as a new clone.
+	lineage lock.Mutex
+}
 
 const (
 	// usedBy is the property that marks a pool's dataset. Its descendants inherit it.

@@ -112,6 +112,7 @@ func (d *zfsDriver) RenameVolume(ctx context.Context, p Pool, from, to Volume) e
 	if err := d.unmountVolumes(ctx, p, from); err != nil {
 		return err
 	}
+	defer d.lineage.RLock(p.ID)()
 	_, err := d.run(ctx, "zfs", "rename", d.volume(p, from), d.volume(p, to))
 	return err
 }
