@@ -140,6 +140,9 @@ func (m *Manager) measureSpace(ctx context.Context, p Pool) (Space, error) {
 		if t.data > thin.data && !features.FormatsVolumes { // otherwise the thin pool is the pool's space
 			thin.data, thin.size = t.data, t.size
 		}
+		if features.FormatsVolumes && uint64(t.size) == total { // lvs rounds to 0.01 %, which exceeds the reserve from 10 TiB on
+			free = min(free, uint64((1-t.data)*t.size))
+		}
 	}
 	inodes := resources.Inodes
 	others := []Resource{{

@@ -10,8 +10,10 @@
 package reserve
 
 import (
+	"cmp"
 	"context"
 	"os"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -32,7 +34,7 @@ const (
 	// inodes is the number of inodes that stay free on the disk of the database.
 	inodes = 2048
 	// claimInterval is the pause after which a waiting Claim examines the disks again.
-	claimInterval = 200 * time.Millisecond
+	claimInterval = time.Second
 )
 
 // A Destination is where a Guard's data go.
@@ -53,8 +55,8 @@ type Keeper struct {
 	Database string
 
 	guards atomic.Int64
-	// claimed is the sum of the bytes of all Claims that have not been released.
-	claimed atomic.Int64
+	// claimed has, by the name of a pool, an *atomic.Int64 with the bytes of the Claims that have not been released.
+	claimed sync.Map
 }
 
 // A Guard accounts for the writes of one operation. It is not safe for concurrent use. A nil Guard refuses nothing.
@@ -137,13 +139,17 @@ func (g *Guard) Spend(n int64) error {
 	return nil
 }
 
-// Claim is Spend for a program that writes n bytes without reporting them. If those do not fit beside the claims of other
-// operations, it waits until these are released, or ctx ends. The caller must call release once the data are on the disk.
+// Claim is Spend for a program that writes n bytes without reporting them. If those do not fit beside the other claims on the
+// pool, it waits until these are released, or ctx ends. The caller must call release once the data are on the disk.
 func (g *Guard) Claim(ctx context.Context, n int64) (release func(), err error) {
-	claimed := &g.keeper.claimed
+	counter, _ := g.keeper.claimed.LoadOrStore(cmp.Or(g.pool.Pool, &Pool{}).Name, new(atomic.Int64))
+	claimed := counter.(*atomic.Int64)
 	for {
 		others := claimed.Load()
 		if others > 0 && g.Check(n+others) != nil {
+			if err := g.Check(n); err != nil {
+				return nil, err
+			}
 			select {
 			case <-ctx.Done():
 				return nil, context.Cause(ctx)
