@@ -45,7 +45,7 @@ func Exposures(before, next Network) (all []Exposure) {
 }
 
 // ProbeResults says whether a host reaches each gateway on another host. A gateway is absent if its probe has proved nothing, as
-// when a firewall drops or rejects it.
+// when a firewall drops it.
 type ProbeResults map[netip.Addr]bool
 
 // ProbeGateways tries to reach the gateways through this host's present routes. It opens a TCP connection to each, and sends no data.
