@@ -42,6 +42,9 @@ func (s Spec) check(cgroups hierarchies) error {
 		s.Limits.CPUs = listOf(cpus)
 	}
 	s.Root, s.Environment = "", nil // which variables are valid depends on the files
+	if err := s.denyOverlays(hasAppArmor()); err != nil {
+		return err
+	}
 	_, err := s.config("", cgroups, nil)
 	return err
 }

@@ -84,3 +84,13 @@ func TestEveryContainerThatDeniesSetuidFilesIsKeptFromOverlays(t *testing.T) {
 		}
 	}
 }
+
+// A holder or the target of a move must know that before it has the files.
+func TestDistributionWithoutAppArmorIsRefusedByItsName(t *testing.T) {
+	for distribution, isRefused := range map[string]bool{"Debian": true, "BusyBox": false, "": false} {
+		s := Spec{Distribution: distribution, Raw: "lxc.apparmor.profile=unconfined", Syscalls: Syscalls{NoSetuid: true}}
+		if err := s.check(hierarchies{}); (err != nil && strings.Contains(err.Error(), "Without AppArmor")) != isRefused {
+			t.Errorf("%q: %v", distribution, err)
+		}
+	}
+}

@@ -45,7 +45,7 @@ func setuidCalls() string {
 }
 
 // An overlay file system with its upper directory on the mount copies the image's setuid files there, without any of those calls.
-// Seccomp cannot read the type of a mount, but an overlay needs options. So do the mounts of systemd and OpenRC, which can therefore
+// Seccomp cannot read the type of a mount, but an overlay needs options. So do the mounts of a distribution's init, which can therefore
 // boot only with the AppArmor rule. Both rules depend on the denial of fsopen.
 const (
 	mountWithOptions = "mount errno 1 [4,0,SCMP_CMP_NE]\n"
@@ -58,17 +58,27 @@ func (s *Spec) denyOverlays(hostHasAppArmor bool) error {
 	if !s.Syscalls.NoSetuid || hasRule && s.Application == nil {
 		return nil
 	}
-	if s.Application == nil {
-		files := newFileView(s.Root)
-		if _, hasOpenRC, _ := files.resolve("/sbin/openrc"); hasOpenRC || files.bootsSystemd() {
-			return api.Errorf(api.DriverUnavailable,
-				"Without AppArmor, a container with systemd or OpenRC cannot be kept from creating setuid files in a host directory").
-				WithHint("enable AppArmor, use a custom volume, make the disk read-only or, if you trust the container, " +
-					"unset the disk's security.setuid")
-		}
+	if s.Application == nil && s.mountsAtBoot() {
+		return api.Errorf(api.DriverUnavailable,
+			"Without AppArmor, a system container of this image cannot be kept from creating setuid files in a host directory").
+			WithHint("enable AppArmor, use a custom volume, make the disk read-only or, if you trust the container, " +
+				"unset the disk's security.setuid")
 	}
 	s.Syscalls.Deny = mountWithOptions + s.Syscalls.Deny
 	return nil
+}
+
+// mountsAtBoot reports whether a system container's init needs mounts with options. Without its files, only the image's name tells.
+func (s *Spec) mountsAtBoot() bool {
+	if s.Distribution != "" && !strings.EqualFold(s.Distribution, "busybox") {
+		return true
+	}
+	if s.Root == "" {
+		return false
+	}
+	files := newFileView(s.Root)
+	_, hasOpenRC, _ := files.resolve("/sbin/openrc")
+	return hasOpenRC || files.bootsSystemd()
 }
 
 // checkSetuid refuses to add a mount that needs those rules to a container that was started without them.

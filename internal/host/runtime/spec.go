@@ -43,6 +43,8 @@ type Spec struct {
 	Architecture string
 	// CgroupVersion is "v1" or "v2" if the container's init works only with that version.
 	CgroupVersion string
+	// Distribution is the operating system of a system container's image, if that names one.
+	Distribution string `json:"-"`
 	// ForceMemory makes Change lower the memory limit even if that kills processes of the container.
 	ForceMemory bool `json:"-"`
 	// WriteGuards apply only to Runtime.Files.

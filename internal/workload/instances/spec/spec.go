@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"incusd/api"
 	"incusd/internal/host/runtime"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/idmap"
@@ -43,6 +44,9 @@ func Build(view *state.View, i *state.Instance, host Host, reject RejectFunc) (s
 	spec.Hostname, spec.Architecture, spec.Environment = i.Name, i.Architecture, Environment(config)
 	spec.Raw, spec.AppArmor, spec.Nesting = config["raw.lxc"], config["raw.apparmor"], isTrue(config["security.nesting"])
 	spec.Modules, spec.CgroupVersion = runtime.Modules(config["linux.kernel_modules"]), config["image.requirements.cgroup"]
+	if !api.IsApplication(config) {
+		spec.Distribution = config["image.os"]
+	}
 	if host.GuestDir != "" && !isFalse(config["security.guestapi"]) {
 		spec.Mounts = append(spec.Mounts, runtime.Mount{Source: host.GuestDir, Target: "/dev/incus", ReadOnly: true})
 	}
