@@ -23,6 +23,9 @@ const (
 	NotForwarded      Detail = "not_forwarded"      // the member that must answer the request does not respond
 	NameUnresolved    Detail = "name_unresolved"    // a server is unreachable because its host name does not resolve to its address
 	LargePacketsLost  Detail = "large_packets_lost" // a server is unreachable because the path drops packets of the full MTU
+	UpdateLosesData   Detail = "update_loses_data"  // InstanceUpdatePost.Discard permits the update
+	HolderNotReady    Detail = "holder_not_ready"   // ReplicaPost.SkipReadiness permits the takeover
+	SettingRefused    Detail = "setting_refused"    // an archive or a backup has a key or a device that the request must override
 )
 
 // incusTexts recognizes the errors of Incus, which sends no detail.

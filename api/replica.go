@@ -109,7 +109,7 @@ const (
 // ReplicaPost is POST /1.0/instances/NAME/replica.
 type ReplicaPost struct {
 	Action string `json:"action" yaml:"action"`
-	// Epoch, if not 0, makes a takeover fail if the Replica has another one.
+	// Epoch, if not 0, makes a switchover or a takeover fail if the Replica has another one.
 	Epoch uint64 `json:"epoch,omitempty" yaml:"epoch,omitempty"`
 	// SkipReadiness allows a takeover although the replica lacks a volume, or the holder could not start the container.
 	SkipReadiness bool `json:"skip_readiness,omitempty" yaml:"skip_readiness,omitempty"`

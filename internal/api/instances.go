@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -211,8 +212,13 @@ func (s *Server) instanceForget(c *call) (reply, error) {
 }
 
 // instanceDelete deletes an instance: DELETE /1.0/instances/NAME. force=true interrupts its exports, and moved=true
-// ends a move to another cluster.
-func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (reply, error) {
+// ends a move to another cluster. kill=true first kills its container.
+func (s *Server) instanceDelete(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	if kill, err := boolean(c, "kill"); err != nil {
+		return reply{}, err
+	} else if kill {
+		return s.instanceKillAndDelete(c, view, i)
+	}
 	force, err := boolean(c, "force")
 	if err != nil {
 		return reply{}, err
@@ -231,6 +237,25 @@ func (s *Server) instanceDelete(c *call, _ *raftstore.View, i *state.Instance) (
 		return reply{}, err
 	}
 	return s.runTask("Deleting instance", task, i)
+}
+
+// instanceKillAndDelete deletes an instance that may be running. A protected one keeps running.
+func (s *Server) instanceKillAndDelete(c *call, view *raftstore.View, i *state.Instance) (reply, error) {
+	if err := view.PermitDelete(i); err != nil {
+		return reply{}, err
+	}
+	by := c.caller.requestor()
+	return s.runTask("Deleting instance", func(ctx context.Context, progress operations.Progress) error {
+		err := s.setState(ctx, view, i, api.InstanceStatePut{Action: "stop", Force: true}, by)
+		if err != nil && !errors.Is(err, api.AlreadyStopped) {
+			return err
+		}
+		remove, err := s.cfg.Instances.PrepareDelete(i, true, by) // it succeeds if the stop has deleted an ephemeral instance
+		if err != nil {
+			return err
+		}
+		return remove(ctx, progress)
+	}, i)
 }
 
 // instanceStatePut starts, stops, restarts, freezes or unfreezes an instance: PUT /1.0/instances/NAME/state.

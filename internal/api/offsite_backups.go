@@ -190,7 +190,10 @@ func (s *Server) placeRestore(
 	}
 	var m *state.Member
 	home := backups.Home(view.View, b, project, post)
+	user, hasUser := view.Instance(b.SubjectID)
 	switch owner, _ := view.Member(home); {
+	case home == "" && hasUser && post.VolumeID != "" && !post.Copy && c.param("target") == "" && !c.caller.forwarded:
+		m, err = s.remoteMember(c, view, user.MemberID) // only there can the instance attach its volume again
 	case home == "":
 		m, err = s.place(c, view, choose)
 	case home == s.cfg.Store.ID():

@@ -113,6 +113,9 @@ func (s *Server) replicaPostOnOwner(c *call, view *raftstore.View, i *state.Inst
 		return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Verifying replica", resources, true, s.verifyReplica(i.ID)))
 	}
 	if post.Action == api.ReplicaSwitchOver {
+		if err := checkEpoch(r, post); err != nil {
+			return reply{}, err
+		}
 		if r.Holder == "" {
 			return reply{}, api.Errorf(api.Conflict, "The replica of instance %q has no holder", i.Name).WithHint("see incus replica list")
 		}
@@ -196,11 +199,19 @@ func (s *Server) endEvacuation(c *call, r *state.Replication) error {
 	return s.cfg.Admission.Restore(c.Context(), r.Holder, c.caller.requestor())
 }
 
+// checkEpoch refuses a promotion that the user has requested for another owner or holder.
+func checkEpoch(r *state.Replication, post api.ReplicaPost) error {
+	if post.Epoch != 0 && post.Epoch != r.Epoch {
+		return api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
+	}
+	return nil
+}
+
 // checkTakeOver refuses a takeover that would lose data needlessly, or that the holder could not complete.
 func (s *Server) checkTakeOver(c *call, view *raftstore.View, r *state.Replication, post api.ReplicaPost) error {
 	ctx := c.Context()
-	if post.Epoch != 0 && post.Epoch != r.Epoch {
-		return api.Errorf(api.PreconditionFail, "The owner or the holder of the replica has changed").WithHint("see incus replica list")
+	if err := checkEpoch(r, post); err != nil {
+		return err
 	}
 	check := view.CheckPromotable
 	if endsEvacuation(c, view, r) {

@@ -30,6 +30,7 @@ const (
 	FormatSize      Format = "size"
 	FormatMemory    Format = "memory" // a size or a percentage
 	FormatDuration  Format = "duration"
+	FormatExpiry    Format = "expiry"
 	FormatSchedule  Format = "schedule"
 	FormatRetention Format = "retention"
 	FormatLines     Format = "lines"
@@ -149,7 +150,7 @@ func Between(low, high int64) Type {
 var Expiry = Checked("time span", func(value string) error {
 	_, err := api.Expiry(value, time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC))
 	return err
-})
+}).In(FormatExpiry)
 
 // OneOf accepts the given values.
 func OneOf(allowed ...string) Type {

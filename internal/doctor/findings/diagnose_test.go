@@ -375,7 +375,7 @@ var cases = []struct {
 			e.member("m3").Offline, e.member("m3").Since = true, now.Add(-time.Minute)
 		},
 		[]string{"error member_offline m3", "warning too_few_voters m1 m2 m3", "warning no_slack m1 m2"},
-		[]string{"m3 is down: its host responds, but nothing listens at 10.0.0.3:8443, since 2026-11-28 02:59:00 UTC (1m ago)", "journalctl -u incus", "2 of 3 voters are online, and 2 are needed"},
+		[]string{"m3 is down: its host responds, but nothing listens at 10.0.0.3:8443, at least since 2026-11-28 02:59:00 UTC (1m ago)", "journalctl -u incus", "2 of 3 voters are online, and 2 are needed"},
 	},
 	{
 		"a spare that hangs for all", 4,

@@ -152,7 +152,7 @@ func (d *diagnosis) offline(m Member) {
 		next = fmt.Sprintf("check name resolution and routes to %s", host)
 	}
 	if m.Offline && !m.Since.IsZero() {
-		cause += ", " + d.since(m.Since)
+		cause += ", at least " + d.since(m.Since) // without a quorum, no leader has counted
 	}
 	if m.Stopping {
 		severity = api.SeverityNotice

@@ -430,7 +430,7 @@ func instanceEndpoints() map[string]endpoint {
 		"PUT " + one:                describe("Replace an instance's settings, or restore a snapshot", project, ifMatch, accepts[api.InstancePut](), async),
 		"PATCH " + one:              describe("Update an instance", project, edits[api.InstancePut]()),
 		"POST " + one:               describe("Rename or move an instance, or send it to another cluster", project, query("target", "string", "Member or @group to move the instance to."), accepts[api.InstancePost](), accepts[api.RemoteCopyPost](), async),
-		"DELETE " + one:             describe("Delete an instance", project, query("force", "boolean", "Interrupt the instance's exports."), moved, async),
+		"DELETE " + one:             describe("Delete an instance", project, query("force", "boolean", "Interrupt the instance's exports."), query("kill", "boolean", "Kill a running container first. It implies `force`."), moved, async),
 		"DELETE " + one + "/record": describe("Drop an instance's record, and leave its root volume", project, async),
 		"POST " + one + "/rebuild":  describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),
 		"POST " + one + "/update":   describe("Update an application container's image", project, accepts[api.InstanceUpdatePost](), async),

@@ -249,7 +249,8 @@ func errDataLoss(i *state.Instance, data []rootdiff.Change) error {
 	}
 	steps = append(steps, "to drop them: add --discard, or list their paths in "+api.ApplicationDisposableKey)
 	list := listChanges(data, func(c rootdiff.Change) string { return fmt.Sprintf("%.200q (%s)", c.Path, c.Reason) })
-	return api.Errorf(api.Conflict, "The update would erase data on the root disk: %s", list).WithHint("%s", strings.Join(steps, "\n  "))
+	return api.Errorf(api.Conflict, "The update would erase data on the root disk: %s", list).
+		WithDetail(api.UpdateLosesData).WithHint("%s", strings.Join(steps, "\n  "))
 }
 
 func listChanges(changes []rootdiff.Change, describe func(rootdiff.Change) string) string {
@@ -278,6 +279,7 @@ func checkMovedVolume(i *state.Instance, devices map[string]map[string]string, f
 		}
 		return api.Errorf(api.Conflict, "The new image keeps its data in %.200q instead of %.200q, so it would start without "+
 			"the data on the disk %q", future[added], former[dropped], name).
+			WithDetail(api.UpdateLosesData).
 			WithHint("see whether the image's documentation requires a migration; stop the instance, attach the disk at the new path "+
 				"(incus config device set %s DEVICE path=PATH), and update again; to start without the data, pass --discard", commandTarget(i))
 	}

@@ -295,5 +295,6 @@ func (s *Service) CheckReady(ctx context.Context, view *state.View, r *state.Rep
 		return nil
 	}
 	return api.Errorf(api.Conflict, "Member %q is not ready to take over instance %q: %s", view.MemberName(r.Holder), i.Name, obstacle).
+		WithDetail(api.HolderNotReady).
 		WithHint("fix that, or take over anyway: incus replica promote %s --project %s --skip-readiness", i.Name, i.Project)
 }

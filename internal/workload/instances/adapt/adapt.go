@@ -200,7 +200,7 @@ func WithOverrideHint(err error) error {
 	if !errors.Is(err, api.ConfigInvalid) && !errors.Is(err, api.ProjectRestricted) && !errors.Is(err, api.ProjectLimit) && !errors.Is(err, api.BadRequest) {
 		return err
 	}
-	refusal := api.AsError(err)
+	refusal := api.AsError(err).WithDetail(api.SettingRefused)
 	return refusal.WithHint("%s", strings.TrimPrefix(refusal.Hint+"; "+overrideHint, "; "))
 }
 

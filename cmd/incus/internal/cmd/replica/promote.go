@@ -48,7 +48,7 @@ func promote(ctx context.Context, a *cli.App, c *client.Client, name string, fla
 		return err
 	}
 	if r.OwnerOnline && r.OwnerUnavailablePool == "" {
-		op, err := c.UpdateReplica(ctx, name, api.ReplicaPost{Action: api.ReplicaSwitchOver, KillAfter: flags.killAfter})
+		op, err := c.UpdateReplica(ctx, name, api.ReplicaPost{Action: api.ReplicaSwitchOver, Epoch: r.Epoch, KillAfter: flags.killAfter})
 		if err == nil {
 			if r.HolderEvacuated {
 				a.Infof("Member %s is no longer evacuated", r.Holder)
