@@ -125,7 +125,7 @@ func restoreLost(s *servers.Server, b *browser, dead *servers.Server) {
 	b.sees("table[aria-label=Missing] td:first-child", "^db,scratch,volume orders$")
 	b.begin("Restore all that is missing")
 	b.sees("dialog", `(?s)volume orders: From the backup.*db: From the backup`)
-	b.fails("Restore all that is missing", "Still missing: scratch")
+	b.endsPartly("Restore all that is missing", `2 done, 1 skipped.*Skipped scratch: .*Done: volume orders, db`)
 	want(s, "saved", "storage volume file pull local orders/file -")
 	want(s, "m1", "list ^db$ -c L -f csv")
 	b.sees("table[aria-label=Missing] td:first-child", "^scratch$")

@@ -222,7 +222,7 @@ func (b *browser) outcome(action string) string {
 	const text = `((find) => find("dialog[open]")
 		? find("dialog .refusal") && find("#dialog-title") + " Failed " + find("dialog .refusal")
 		: find("#tasks li:last-child"))((selector) => document.querySelector(selector)?.innerText)`
-	return servers.Await(b.t, `(?s)^`+regexp.QuoteMeta(action)+`\s+((?:Done|Failed|Cancelled).*)`, func() string { return b.eval(text) })
+	return servers.Await(b.t, `(?s)^`+regexp.QuoteMeta(action)+`\s+((?:Done|Partly done|Skipped|Failed|Cancelled).*)`, func() string { return b.eval(text) })
 }
 
 // actAtOnce runs an action that needs no confirmation, such as Start, and requires that it succeeds.
@@ -261,6 +261,16 @@ func (b *browser) act(action, pattern string, fields ...string) {
 	b.confirm(action)
 }
 
+// endsPartly submits the dialog, requires that its task is partly done with a matching text, and dismisses it.
+func (b *browser) endsPartly(action, pattern string) {
+	b.t.Helper()
+	b.submit()
+	if outcome := b.outcome(action); !regexp.MustCompile(`(?s)^Partly done.*` + pattern).MatchString(outcome) {
+		b.t.Fatalf("%s: %s", action, outcome)
+	}
+	b.click("#tasks li:last-child [aria-label^=Dismiss]")
+}
+
 // fails submits the dialog or form, requires that its task fails with a matching text, and dismisses it.
 func (b *browser) fails(action, pattern string) {
 	b.t.Helper()
@@ -268,7 +278,7 @@ func (b *browser) fails(action, pattern string) {
 	if outcome := b.outcome(action); !regexp.MustCompile(`(?s)^Failed.*` + pattern).MatchString(outcome) {
 		b.t.Fatalf("%s: %s", action, outcome)
 	}
-	b.click("dialog[open] .cancel, body:not(:has(dialog[open])) #tasks li:last-child button")
+	b.click("dialog[open] .cancel, body:not(:has(dialog[open])) #tasks li:last-child [aria-label^=Dismiss]")
 }
 
 // isDisabled waits until an action is disabled for a matching reason, and requires that its dialog gives the reason.

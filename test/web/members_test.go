@@ -146,6 +146,7 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	b.act("Replace m2", "cluster replace m2")
 	want(s, b.sees("[aria-label=Token]", `\S+`), "cluster list-tokens -c t -f csv")
 	b.act("Revoke the token of m2", "No server can join")
+	b.sees("#summary", "2 of 3 members online, 1 evacuated")
 
 	all[2].Stop(syscall.SIGKILL)
 	b.sees("#summary", "No quorum")
@@ -153,6 +154,7 @@ func TestDeadMemberHasRemediesAndLostQuorumDisablesChanges(t *testing.T) {
 	b.sees(".problem:has(.remedy)", "(?i)quorum")
 	b.follow("containers")
 	b.follow("containers/default/db")
+	b.sees("#problem.doubts", "cannot reach a leader")
 	b.isDisabled("Delete db", "no quorum")
 	b.isDisabled("Start db", "Its replica may be running")
 	b.visit("containers/default/plain")

@@ -103,6 +103,9 @@ func partialEvacuationIsUndone(i inspector, s *servers.Server) {
 	s.Try(s.T.Context(), "cluster", "evacuate", "m2", "--force")
 	i.visit("members/m2")
 	i.sees("main", `(?s)Online.*An evacuation has left 1 container`)
+	i.follow("members")
+	i.sees(`[aria-label=Members] tr:has([href$="/m2"]) button`, `Evacuate,\s*Restore$`)
+	i.follow("members/m2")
 	s.Incus("delete", "stuck", "--force")
 	i.act("Restore m2", "cluster restore m2")
 	want(s, "m2", "list db -c L -f csv")
@@ -124,6 +127,7 @@ func divergedCopiesAreSettled(i inspector, s, owner *servers.Server) {
 	i.act("Recover the diverged copy of db", "db-diverged")
 	want(s, "STOPPED,m2", "list db-diverged -c sL -f csv")
 	i.sees(`.problem:has([aria-label^=Discard]) [aria-label^=Acknowledge][aria-disabled=false]`, `^\s*Acknowledge$`)
+	i.visit("containers/default/mail/replica")
 	i.act("Discard the diverged copy of mail", "permanently deletes")
 	want(s, "", "replica diverged list -f csv")
 }
@@ -144,7 +148,7 @@ func usageSurvivesARestart(i inspector, s *servers.Server) {
 	s.Incus("stop", "steady", "--force")
 	s.Stop(syscall.SIGTERM)
 	s.Start()
-	const figures = `(?s)peak [\d.]+ %.*peak [\d.]+ [KMG]iB.*Written: average.*Sent: average`
+	const figures = `(?s)highest \d+-minute average [\d.]+ %.*-minute average [\d.]+ [KMG]iB.*Written: average.*Sent: average`
 	i.visit("containers/default/steady")
 	for _, period := range []string{"hour", "day", "week"} {
 		i.click(".usage [value=" + period + "]")

@@ -64,7 +64,7 @@ func TestRollingRebootIsStartedPausedResumedAndFinished(t *testing.T) {
 	i.check(host.Boot())
 	startOn(host, s)
 	i.act("Resume the rollout", "attempted again")
-	i.sees(".rollout", `(?s)Finished.*Ended.*1 of 1 done`)
+	i.sees(".rollout", `(?s)Finished.*Ended.*1 of 1 member done`)
 	want(s, "pinned,RUNNING,m1\nweb,RUNNING,m1", "list -c nsL -f csv")
 	i.sees("[aria-label=Members] small", "^$")
 

@@ -2,6 +2,7 @@
 
 import { cluster, isTrusted, watchCluster } from "./core/cluster.js";
 import { html } from "./core/html.js";
+import { optionalFailures } from "./core/resource.js";
 import { pageURL, route } from "./core/router.js";
 import { useStore } from "./core/store.js";
 import { useLayoutEffect, useRef, useState } from "./lib/hooks.js";
@@ -46,7 +47,8 @@ const breadcrumbs = (parent) =>
   </nav>`;
 
 function App() {
-  const { access, self, error } = useStore(cluster);
+  const { access, self, error, hasQuorum } = useStore(cluster);
+  const failures = useStore(optionalFailures).map((failure) => failure.error);
   const currentRoute = useStore(route);
   const [name = "", ...segments] = currentRoute.segments;
   const section = sections.get(name);
@@ -74,7 +76,8 @@ function App() {
   const brand = html`<a class="brand" href=${pageURL()}>
     <img src="/ui/icon.svg" alt="" /><span>incusd${self && html`<small>on ${self}</small>`}</span>
   </a>`;
-  const problem = html`<div id="problem" class=${error && "outdates"}>${banner()}</div>`;
+  const isDoubtful = !hasQuorum || failures.length > 0;
+  const problem = html`<div id="problem" class=${error ? "outdates" : isDoubtful && "doubts"}>${banner(failures)}</div>`;
   if (!isTrusted()) {
     const needsLogin = access === "untrusted";
     return html`<main key="entrance" ref=${main} class="entrance">

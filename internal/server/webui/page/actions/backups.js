@@ -10,6 +10,7 @@ import { choiceField, textField } from "../widgets/fields.js";
 import { keyField } from "../widgets/key_fields.js";
 import { containerTarget, editSettings, guarded, inheritedValue, needsContainer } from "./configuration.js";
 import { forEach } from "./containers.js";
+import { changeSettings, overridesOf } from "./overrides.js";
 import { targetFlag, targetParameter } from "./placement.js";
 import { replacement, restoreFlags, volumeNames } from "./snapshots.js";
 
@@ -17,7 +18,7 @@ import { replacement, restoreFlags, volumeNames } from "./snapshots.js";
 /** @import {Content} from "../core/html.js" */
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Step, Task} from "../core/tasks.js" */
-/** @import {Backup, BackupStatus, Container, Project, Repository} from "../core/types.js" */
+/** @import {Backup, BackupStatus, Container, Project, Repository, Volume} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
 /** @import {Values} from "../widgets/fields.js" */
 /** @import {Target} from "./configuration.js" */
@@ -36,10 +37,11 @@ export const writable = (repositories) =>
     .toSorted((a, b) => Number(b.default) - Number(a.default))
     .map((repository) => repository.name);
 
-/** @type {(repositories: Repository[], project: Project | undefined) => string} */
+/** @type {(repositories: Repository[] | undefined, project: Project | undefined) => string} */
 export const needsRepository = (repositories, project) =>
+  (repositories ? "" : "The list of repositories is not loaded.") ||
   (isAdministrator() ? "" : needsPermission(project, "restricted.backups")) ||
-  (writable(repositories).length > 0 ? "" : "No repository accepts backups. An administrator adds one under Backups.");
+  (writable(repositories ?? []).length > 0 ? "" : "No repository accepts backups. An administrator adds one under Backups.");
 
 /** @type {(task: Task, status: BackupStatus, repository: string) => Promise<unknown>} */
 const requestBackup = (task, { project, subject_id }, repository) =>
@@ -65,7 +67,7 @@ const repositoryField = (repositories, preferred) =>
     writable(repositories).toSorted((a, b) => Number(b === preferred) - Number(a === preferred)),
   );
 
-/** @type {(items: Item[], repositories: Repository[]) => Action} */
+/** @type {(items: Item[], repositories: Repository[] | undefined) => Action} */
 export const backUp = (items, repositories) =>
   forEach(items, {
     verb: "Back up",
@@ -78,7 +80,7 @@ export const backUp = (items, repositories) =>
           excludesVolumes(item) &&
           html`<p class="bad">It leaves out the volumes of ${qualified(item.container)} that have backups.exclude.</p>`,
       ),
-      repositoryField(repositories, setting(able[0].container, "backups.repository")),
+      repositoryField(repositories ?? [], setting(able[0].container, "backups.repository")),
     ],
     step: ({ container }, { repository = "" }) => backUpStep(container, repository),
   });
@@ -130,7 +132,15 @@ export const backUpSubject = (status, project, repositories) => ({
   body: () => repositoryField(repositories, status.repository),
   steps: ({ repository = "" }) => [
     {
-      command: incus(status.project, "backup", "create", ...subjectWords(status), "--repo", repository),
+      command: incus(
+        status.project,
+        "backup",
+        "create",
+        ...subjectWords(status),
+        "--repo",
+        repository,
+        ...targetFlag(status.pool && status.location),
+      ),
       run: (task) => requestBackup(task, status, repository),
     },
   ],
@@ -141,14 +151,15 @@ export const shortID = (backup) => backup.id.slice(0, 8);
 
 /** @typedef {{name?: string, volume_id?: string, copy?: boolean, replace?: boolean}} RestoreRequest */
 
-/** @type {(subject: Subject, backup: Backup, request: RestoreRequest, member?: string) => Step} */
-export function restoreStep(subject, backup, request, member) {
+/** @type {(subject: Subject, backup: Backup, request: RestoreRequest, member?: string, values?: Values) => Step} */
+export function restoreStep(subject, backup, request, member, values = {}) {
   const { project = "default" } = subject;
+  const overrides = overridesOf(values);
   const flags = ["--repo", backup.repository, ...(request.copy ? ["--as", request.name] : []), ...targetFlag(member)];
   const url = path`/1.0/backup-repositories/${backup.repository}/backups/${backup.id}/restore?project=${project}`;
   return {
-    command: incus(project, "backup", "restore", ...subjectWords(subject), shortID(backup), ...flags),
-    run: (task) => task.request("POST", url + targetParameter(member), request),
+    command: incus(project, "backup", "restore", ...subjectWords(subject), shortID(backup), ...flags, ...overrides.flags),
+    run: (task) => task.request("POST", url + targetParameter(member), { ...request, ...overrides.request }),
   };
 }
 
@@ -191,5 +202,41 @@ export const copyBackup = (c, backup) => ({
     html`<p>This creates a stopped container with the data of ${date(backup.created_at)}, new addresses and its own volumes.</p>`,
     textField("name", "Name of the copy", { required: true, defaultValue: `${c.name}-restored` }),
   ],
-  steps: ({ name = "" }) => [restoreStep(c, backup, { name: name.trim(), copy: true })],
+  overrides: changeSettings,
+  steps: ({ name = "", ...values }) => [restoreStep(c, backup, { name: name.trim(), copy: true }, undefined, values)],
+});
+
+/** @type {(status: BackupStatus) => string[]} the subject IDs whose backups count as those of a container or volume */
+export const ownIDs = (status) => [status.subject_id, ...(status.origins ?? [])];
+
+/** @type {(status: BackupStatus, backup: Backup, request: RestoreRequest) => Step} the backup may be that of a container */
+function volumeRestoreStep(status, backup, request) {
+  const volume_id = backup.volumes?.find((v) => ownIDs(status).includes(v.subject_id))?.subject_id;
+  return restoreStep(status, backup, { ...request, volume_id }, status.location);
+}
+
+/** @type {(v: Volume, status: BackupStatus, backup: Backup) => Action} */
+export const restoreVolume = (v, status, backup) => ({
+  verb: "Restore",
+  subject: `the backup ${shortID(backup)}`,
+  isDestructive: true,
+  obstacle: needsQuorum() || needsMember(status.location),
+  body: () => [
+    backup.defect && html`<p class="bad">This backup is ${backup.defect}.</p>`,
+    html`<p>This replaces the files of the volume ${qualified(v)}. Stop the containers that use it first.</p>`,
+    html`<p><strong>All changes since ${date(backup.created_at)} are lost.</strong></p>`,
+  ],
+  steps: () => [volumeRestoreStep(status, backup, { name: v.name, replace: true })],
+});
+
+/** @type {(v: Volume, status: BackupStatus, backup: Backup) => Action} */
+export const copyVolumeBackup = (v, status, backup) => ({
+  verb: "Copy",
+  subject: `the backup ${shortID(backup)}`,
+  obstacle: needsQuorum() || needsMember(status.location),
+  body: () => [
+    html`<p>This creates a volume with the files of ${date(backup.created_at)}.</p>`,
+    textField("name", "Name of the copy", { required: true, defaultValue: `${v.name}-restored` }),
+  ],
+  steps: ({ name = "" }) => [volumeRestoreStep(status, backup, { name: name.trim(), copy: true })],
 });

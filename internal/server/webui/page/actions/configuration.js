@@ -2,12 +2,12 @@
 
 import { APIError, asAPIError, call, get } from "../core/api.js";
 import { needsMember, needsQuorum } from "../core/cluster.js";
-import { asksForReplica, containerURL } from "../core/containers.js";
+import { asksForReplica, containerURL, lifetimeKey } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { plain } from "../core/keys.js";
 import { navigate, pageURL } from "../core/router.js";
-import { suggestions, textField } from "../widgets/fields.js";
+import { checkField, suggestions, textField } from "../widgets/fields.js";
 import { keyField, withKeys } from "../widgets/key_fields.js";
 import { note } from "../widgets/parts.js";
 
@@ -52,12 +52,12 @@ export function requireUnchanged(what, seen = "", current = "") {
 }
 
 /**
- * requireSame throws if another container has taken the name. An imported container keeps its time of creation, so that is not enough.
+ * requireSame throws if another container has taken the name.
  * @param {Container} seen
  * @param {Container} current
  */
 function requireSame(seen, current) {
-  if (current.created_at === seen.created_at && current.config["volatile.uuid"] === seen.config["volatile.uuid"]) return;
+  if (lifetimeKey(current) === lifetimeKey(seen)) return;
   throw new Error(`${qualified(seen)} is now another container; nothing was changed`);
 }
 
@@ -65,7 +65,7 @@ function requireSame(seen, current) {
  * reload returns a container's current record. It throws if a dialog that has described the container is no longer true.
  * @param {Container} seen
  */
-export async function reload(seen) {
+async function reload(seen) {
   /** @type {Container} */
   const current = await get(containerURL(seen));
   requireSame(seen, current);
@@ -74,7 +74,7 @@ export async function reload(seen) {
 }
 
 /** @type {(seen: Container, step: Step) => Step} the step runs only on the container that the user has seen */
-export const guarded = (seen, { command, run }) => ({ command, run: (task) => reload(seen).then(() => run(task)) });
+export const guarded = (seen, step) => ({ ...step, run: (task) => reload(seen).then(() => step.run(task)) });
 
 /** @param {Container} c */
 export const needsContainer = (c) => needsQuorum() || needsMember(c.location);
@@ -188,6 +188,8 @@ export const addKey = (target) => ({
       ),
     ),
     keyField(target.entity, key.trim(), { name: "value", required: true }),
+    Object.hasOwn(target.object.config, key.trim()) &&
+      checkField("replace", `Replace its present value "${target.object.config[key.trim()]}"`, { required: true }),
   ],
   steps: ({ key = "", value = "" }) => (value ? [keysStep(target, { [key.trim()]: value })] : []),
 });

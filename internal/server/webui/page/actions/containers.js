@@ -2,20 +2,20 @@
 
 import { path } from "../core/api.js";
 import { cluster, isAdministrator, isClustered, needsMember, needsQuorum, targets } from "../core/cluster.js";
-import { asksForReplica, attachedVolumes, containerURL, isActive, isApplication, isRunning, isTrue, setting } from "../core/containers.js";
+import { asksForReplica, attachedVolumes, containerURL, isActive, isRunning, isTrue, setting } from "../core/containers.js";
 import { counted, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
 import { checkField, choiceField } from "../widgets/fields.js";
 import { lines, note } from "../widgets/parts.js";
-import { guarded, needsContainer, reload } from "./configuration.js";
-import { imageFields, imageSource, presentImage, remoteChoice } from "./image_source.js";
+import { guarded, needsContainer } from "./configuration.js";
+import { overridesOf, permitKill } from "./overrides.js";
 
 /** @import {Identity} from "../core/containers.js" */
 /** @import {Content} from "../core/html.js" */
 /** @import {Item} from "../core/inventory.js" */
-/** @import {Step, Task} from "../core/tasks.js" */
-/** @import {Container, Operation} from "../core/types.js" */
+/** @import {Step} from "../core/tasks.js" */
+/** @import {Container} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
 /** @import {Values} from "../widgets/fields.js" */
 
@@ -26,17 +26,18 @@ import { imageFields, imageSource, presentImage, remoteChoice } from "./image_so
  * @property {(item: Item) => string} obstacle
  * @property {(items: Item[], values: Values) => Content} body
  * @property {(item: Item, values: Values) => Step} step
+ * @property {Action["overrides"]} [overrides]
  * @property {boolean} [isDestructive]
  * @property {boolean} [isImmediate] applies unless the dialog has to name skipped containers
  */
 
 /**
- * forEach returns an action on those containers for which it can work. Its dialog names the others.
+ * forEach returns an action on those containers for which it can work. Its dialog and its result name the others.
  * @param {Item[]} items
  * @param {Each} each
  * @returns {Action}
  */
-export function forEach(items, { verb, icon, obstacle, body, step, isDestructive, isImmediate }) {
+export function forEach(items, { verb, icon, obstacle, body, step, overrides, isDestructive, isImmediate }) {
   const able = items.filter((item) => !obstacle(item));
   const reasons = items.filter(obstacle).map((item) => `${qualified(item.container)}: ${obstacle(item)}`);
   const skipped =
@@ -50,7 +51,12 @@ export function forEach(items, { verb, icon, obstacle, body, step, isDestructive
     isImmediate: isImmediate && reasons.length === 0,
     independent: true,
     body: (values) => [body(able, values), skipped],
-    steps: (values) => able.map((item) => step(item, values)),
+    overrides,
+    steps: (values) =>
+      items.map((item) => {
+        const { obstacle: own, ...rest } = guarded(item.container, step(item, values));
+        return { ...rest, subject: qualified(item.container), obstacle: obstacle(item) || own };
+      }),
   };
 }
 
@@ -107,7 +113,7 @@ export const stop = (items) =>
         isStuck && html`<p class="doubt">Without quorum, a container with a replica starts again only with incus start --force.</p>`;
       return [html`<p>This shuts down ${names(able)}.</p>`, warning, stuck, killField()];
     },
-    step: ({ container }, { force }) => guarded(container, stateStep(container, "stop", Boolean(force))),
+    step: ({ container }, { force }) => stateStep(container, "stop", Boolean(force)),
   });
 
 /** @param {Item[]} items */
@@ -116,7 +122,7 @@ export const restart = (items) =>
     verb: "Restart",
     obstacle: ({ container: c }) => needsPower(c) || (isRunning(c) ? "" : "It is not running."),
     body: (able) => [html`<p>This restarts ${names(able)}.</p>`, killField()],
-    step: ({ container }, { force }) => guarded(container, stateStep(container, "restart", Boolean(force))),
+    step: ({ container }, { force }) => stateStep(container, "restart", Boolean(force)),
   });
 
 /** @param {Item} item */
@@ -127,8 +133,8 @@ function moveObstacle({ container: c, project }) {
 }
 
 /** @param {Item[]} items */
-export function move(items) {
-  const action = forEach(items, {
+export const move = (items) =>
+  forEach(items, {
     verb: "Move",
     obstacle: moveObstacle,
     body: (able) => [
@@ -139,17 +145,16 @@ export function move(items) {
         targets().filter((name) => able.some((item) => item.container.location !== name)),
       ),
     ],
-    step: ({ container: c }, { target = "" }) => ({
-      command: incus(c.project, "move", c.name, "--target", target, "--stateless", "--refresh"),
-      run: (task) => task.request("POST", containerURL(c) + path`&target=${target}`, { migration: true, refresh: true }),
-    }),
+    overrides: permitKill,
+    step({ container: c }, { target = "", ...values }) {
+      const { request, flags } = overridesOf(values);
+      return {
+        command: incus(c.project, "move", c.name, "--target", target, "--stateless", "--refresh", ...flags),
+        obstacle: c.location === target ? `It is on ${target} already.` : "",
+        run: (task) => task.request("POST", containerURL(c) + path`&target=${target}`, { migration: true, refresh: true, ...request }),
+      };
+    },
   });
-  const movable = items.filter((item) => !moveObstacle(item));
-  return {
-    ...action,
-    steps: (/** @type {Values} */ values) => action.steps(values).filter((_, n) => movable[n].container.location !== values.target),
-  };
-}
 
 /** @param {Item} item */
 function deleted({ container: c }) {
@@ -162,18 +167,11 @@ function deleted({ container: c }) {
 /** @type {(c: Container) => Step} */
 const deleteStep = (c) => ({
   command: incus(c.project, "delete", c.name, isActive(c) && "--force"),
-  async run(task) {
-    const current = await reload(c);
-    if (isActive(c) && isActive(current) && !isProtected(current)) {
-      await stateStep(c, "stop", true).run(task);
-      if (current.ephemeral) return;
-    }
-    await task.request("DELETE", containerURL(c) + (isActive(c) ? "&force=1" : ""));
-  },
+  run: (task) => task.request("DELETE", containerURL(c) + (isActive(c) ? "&kill=1" : "")),
 });
 
 /** @param {Container} c */
-const isProtected = (c) => isTrue(setting(c, "security.protection.delete"));
+export const isProtected = (c) => isTrue(setting(c, "security.protection.delete"));
 
 /** @param {Item[]} items */
 export const remove = (items) =>
@@ -188,43 +186,3 @@ export const remove = (items) =>
     ],
     step: ({ container }) => deleteStep(container),
   });
-
-/** @param {Container} c */
-function updateObstacle(c) {
-  if (!isApplication(c)) return "Only application containers can be updated.";
-  if (isProtected(c)) return "It has security.protection.delete.";
-  return c.status === "Frozen" ? "It is frozen." : needsContainer(c);
-}
-
-/** @type {(c: Container) => Action} */
-export const update = (c) => ({
-  verb: "Update",
-  subject: qualified(c),
-  obstacle: updateObstacle(c),
-  body: (values) => [
-    html`<p>The container gets a new root disk; only a snapshot keeps the files of the present one. A running container restarts. If the
-      new version exits or does not become healthy, the former one is started again. Attached volumes are never rolled back.</p>`,
-    imageFields(
-      values,
-      [
-        ["", `${presentImage(c).image ?? "The present image"}, pulled again`],
-        ["registry", "Another version or image"],
-        remoteChoice("docker"),
-      ],
-      [],
-      presentImage(c),
-    ),
-  ],
-  steps(values) {
-    const { source, argument, preamble } = imageSource(values, []);
-    /** @param {Task} task */
-    async function run(task) {
-      /** @type {Operation} */
-      const { metadata } = await task.request("POST", containerURL(c, "/update"), { source });
-      if (!metadata?.updated) task.note(`${c.name} is up to date.`);
-      else if (!metadata.tested) task.note("The new version was not tested, because the container is stopped.");
-      if (metadata?.dropped) task.note(`These changes looked generated, and were not carried over: ${metadata.dropped}`);
-    }
-    return [guarded(c, { command: preamble + incus(c.project, "update", c.name, argument), run })];
-  },
-});

@@ -1,29 +1,31 @@
 // Actions on members and their join tokens.
 
-import { asAPIError, get, path } from "../core/api.js";
-import { cluster, isClustered, isDown, isWitness, needsAdministrator } from "../core/cluster.js";
+import { asAPIError, get, getIfPresent, path } from "../core/api.js";
+import { cluster, findMember, isClustered, isDown, isOffline, isWitness, needsAdministrator } from "../core/cluster.js";
 import { instanceOf } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
-import { urlSource, useResource } from "../core/resource.js";
 import { navigate, pageURL } from "../core/router.js";
 import { checkField, textField } from "../widgets/fields.js";
-import { lines, loaded, note } from "../widgets/parts.js";
+import { lines, note } from "../widgets/parts.js";
+import { overridesOf, permitKill } from "./overrides.js";
+import { Plan } from "./plans.js";
 
-/** @import {Source} from "../core/resource.js" */
 /** @import {Step, Task} from "../core/tasks.js" */
 /** @import {Container, EvacuationStep, Member, MemberData, Operation} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
 
 /** @param {string} name */
-export const tokenPage = (name) => pageURL("members") + path`?joining=${name}`;
+export const tokenPage = (name) => pageURL("members") + (findMember(name) ? path`?replacing=${name}` : path`?joining=${name}`);
 
 /** @type {(command: string, request: {server_name: string, witness?: boolean, replace?: boolean, mesh_endpoint?: string}) => Step} */
 const tokenStep = (command, request) => ({
   command,
   async run(task) {
+    const page = tokenPage(request.server_name);
     await task.request("POST", "/1.0/cluster/members", request);
-    navigate(tokenPage(request.server_name));
+    navigate(page);
   },
 });
 
@@ -67,7 +69,7 @@ export const replaceMember = (m) => ({
   verb: "Replace",
   icon: "member",
   subject: m.server_name,
-  obstacle: needsAdministrator() || (m.status === "Offline" ? "" : "Only an offline member can be replaced."),
+  obstacle: needsAdministrator() || (isOffline(m) ? "" : "Only an offline member can be replaced."),
   body: () =>
     html`<p>This issues a token with which the repaired server, or a new one that has its disks, takes the place of ${m.server_name} with
       its containers and volumes. Nothing changes until that server joins.</p>
@@ -76,24 +78,29 @@ export const replaceMember = (m) => ({
   steps: () => [tokenStep(incus("", "cluster", "replace", m.server_name), { server_name: m.server_name, replace: true })],
 });
 
-/** @param {{name: string}} props */
-function EvacuationPlan({ name }) {
-  /** @type {Source<EvacuationStep[] | null>} */
-  const source = urlSource(path`/internal/cluster/members/${name}/evacuation`, Infinity);
-  /** @param {EvacuationStep} step */
-  const describe = (step) =>
-    html`<strong>${qualified(instanceOf(step))}</strong>: ${step.action}${step.target && ` to ${step.target}`}
-      ${step.reason && html` <span class="quiet">(${step.reason})</span>`}
-      ${step.outage && html` <span class="doubt">Network outage: ${step.outage}</span>`}
-      ${step.unprotected && html` <span class="doubt">No failover afterwards: ${step.unprotected}</span>`}`;
-  return loaded(useResource(source), (steps) => lines((steps ?? []).map(describe)) || note("The member has no containers."));
+/** @type {(name: string) => Plan<EvacuationStep[] | null>} */
+function evacuationPlan(name) {
+  const url = path`/internal/cluster/members/${name}/evacuation`;
+  /** @param {EvacuationStep[] | null} steps */
+  const essence = (steps) => steps?.map((step) => [step.project, step.instance, step.action, Boolean(step.outage)]).toSorted() ?? [];
+  return new Plan(url, () => get(url), essence);
 }
 
-/** @type {(m: Member, action: string) => Step} */
-const stateStep = (m, action) => ({
-  command: incus("", "cluster", action, m.server_name),
-  run: (task) => task.request("POST", path`/1.0/cluster/members/${m.server_name}/state`, { action }),
-});
+/** @param {EvacuationStep} step */
+const evacuationLine = (step) =>
+  html`<strong>${qualified(instanceOf(step))}</strong>: ${step.action}${step.target && ` to ${step.target}`}
+    ${step.reason && html` <span class="quiet">(${step.reason})</span>`}
+    ${step.outage && html` <span class="doubt">Network outage: ${step.outage}</span>`}
+    ${step.unprotected && html` <span class="doubt">No failover afterwards: ${step.unprotected}</span>`}`;
+
+/** @type {(m: Member, action: string, values: Values) => Step} */
+function stateStep(m, action, values) {
+  const { request, flags } = overridesOf(values);
+  return {
+    command: incus("", "cluster", action, m.server_name, ...flags),
+    run: (task) => task.request("POST", path`/1.0/cluster/members/${m.server_name}/state`, { action, ...request }),
+  };
+}
 
 /** @param {Member} m */
 const needsRunning = (m) => needsAdministrator() || (isDown(m) ? `The member ${m.server_name} is not responding.` : "");
@@ -104,10 +111,13 @@ export const evacuate = (m) => ({
   icon: "move",
   subject: m.server_name,
   obstacle: needsRunning(m) || (m.status === "Evacuated" ? "The member is evacuated already." : ""),
-  body: () =>
-    html`<p>Its containers move to other members with a restart, or stop. It accepts no new ones until it is restored.</p>
-      <${EvacuationPlan} name=${m.server_name} />`,
-  steps: () => [stateStep(m, "evacuate")],
+  body: () => [
+    html`<p>Its containers move to other members with a restart, or stop. It accepts no new ones until it is restored.</p>`,
+    evacuationPlan(m.server_name).show((steps) => lines((steps ?? []).map(evacuationLine)) || note("The member has no containers.")),
+  ],
+  overrides: permitKill,
+  isReady: ({ plan }) => Boolean(plan),
+  steps: (values) => [evacuationPlan(m.server_name).guard(values, stateStep(m, "evacuate", values))],
 });
 
 /**
@@ -123,27 +133,33 @@ export const restoreMember = (m, away = 0) => ({
   subject: m.server_name,
   obstacle: needsRunning(m) || (m.status === "Online" && away === 0 ? "The member is not evacuated." : ""),
   body: () => html`<p>The containers that its evacuation stopped start again, and those that it moved return with a restart.</p>`,
-  steps: () => [stateStep(m, "restore")],
+  overrides: permitKill,
+  steps: (values) => [stateStep(m, "restore", values)],
 });
 
-/** @param {{name: string}} props */
-function LostRecords({ name }) {
-  /** @type {Source<MemberData>} */
-  const source = urlSource(path`/internal/cluster/data?member=${name}`, Infinity);
-  return loaded(useResource(source), ({ instances = [], volumes = [] }) => {
-    const records = [
-      ...instances.map((c) => `the container ${qualified(c)}`),
-      ...volumes.map((v) => `the volume ${qualified(v)} in ${v.pool}`),
-    ];
-    const effect = html`<p><strong>This deletes the records of:</strong></p>${lines(records)}
-      <p>A container with a complete replica is promoted instead, without the writes since its last round.
-      The data stay on the server's disks.</p>`;
-    return [
-      records.length > 0 ? effect : note("The member has no containers or volumes."),
-      note("The cluster also gives up any replicas and diverged copies on the member."),
-      checkField("lost", "The server is permanently lost"),
-    ];
-  });
+/** @param {MemberData} data */
+const recordsOf = ({ instances = [], volumes = [] }) => [
+  ...instances.map((c) => `the container ${qualified(c)}`),
+  ...volumes.map((v) => `the volume ${qualified(v)} in ${v.pool}`),
+];
+
+/** @type {(name: string) => Plan<MemberData>} */
+function lossPlan(name) {
+  const url = path`/internal/cluster/data?member=${name}`;
+  return new Plan(url, () => get(url), recordsOf);
+}
+
+/** @param {MemberData} data */
+function lossText(data) {
+  const records = recordsOf(data);
+  const effect = html`<p><strong>This deletes the records of:</strong></p>${lines(records)}
+    <p>A container with a complete replica is promoted instead, without the writes since its last round.
+    The data stay on the server's disks.</p>`;
+  return [
+    records.length > 0 ? effect : note("The member has no containers or volumes."),
+    note("The cluster also gives up any replicas and diverged copies on the member."),
+    html`<div key=${records.join()}>${checkField("lost", "The server is permanently lost")}</div>`,
+  ];
 }
 
 /**
@@ -161,7 +177,7 @@ async function followRemoval(task, url, query = "") {
       if (status === 404 && isRepeated) return;
       if (status !== 504) throw thrown;
       /** @type {Member | null} */
-      const member = await get(url).catch((error) => (asAPIError(error).status === 404 ? null : Promise.reject(thrown)));
+      const member = await getIfPresent(url).catch(() => Promise.reject(thrown));
       if (!member) return;
       if (!member.removing) throw thrown;
     }
@@ -177,16 +193,15 @@ export function removeMember(m) {
   async function force(task) {
     /** @type {Member} */
     const current = await get(url);
-    const isOffline = current.offline || current.status === "Offline";
-    if (!isOffline) throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
+    if (!isOffline(current)) throw new Error(`The cluster no longer reports ${name} as offline; nothing was changed`);
     await followRemoval(task, url, "?force=1");
   }
-  if (m.status === "Offline") {
+  if (isOffline(m)) {
     return {
       ...common,
       obstacle: needsAdministrator(),
-      body: () => html`<p>If the server or its disks will return, replace the member instead.</p><${LostRecords} name=${name} />`,
-      steps: () => [{ command: incus("", "cluster", "remove", name, "--force"), run: force }],
+      body: () => [html`<p>If the server or its disks will return, replace the member instead.</p>`, lossPlan(name).show(lossText)],
+      steps: (values) => [lossPlan(name).guard(values, { command: incus("", "cluster", "remove", name, "--force"), run: force })],
       isReady: ({ lost }) => Boolean(lost),
     };
   }

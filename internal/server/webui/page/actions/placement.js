@@ -14,8 +14,8 @@ export const targetFlag = (member) => (member && isClustered() ? ["--target", me
 /** @type {(member: string | undefined) => string} to be appended to a URL that has a query */
 export const targetParameter = (member) => (member && isClustered() ? path`&target=${member}` : "");
 
-/** @type {(project: Project | undefined) => Content} the field "target" of a new container, if the client may choose */
-export const memberField = (project) =>
+/** @type {(project: Project | undefined, defaultValue?: string) => Content} the field "target" of a new container, if the client may choose */
+export const memberField = (project, defaultValue) =>
   isClustered() &&
   (isAdministrator() || !needsPermission(project, "restricted.cluster.target")) &&
-  choiceField("target", "Member", [["", "Automatic"], ...targets()]);
+  choiceField("target", "Member", [["", "Automatic"], ...targets()], { defaultValue });

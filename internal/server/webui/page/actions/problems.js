@@ -96,7 +96,7 @@ export const acknowledgeChoices = (choices) => ({
   steps: () =>
     [...Map.groupBy(choices, (p) => p.subject.item)].flatMap(([item, own]) => {
       const kinds = own.map((p) => p.kind);
-      return item ? [choiceStep(item, kinds, true)] : [];
+      return item ? [{ ...choiceStep(item, kinds, true), subject: qualified(item.container) }] : [];
     }),
 });
 

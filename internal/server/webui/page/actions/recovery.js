@@ -1,17 +1,20 @@
 // Actions that bring back deleted and lost containers and volumes from their backups.
 
-import { APIError, asAPIError, get, path } from "../core/api.js";
+import { APIError, get, path } from "../core/api.js";
 import { needsAdministrator, needsQuorum } from "../core/cluster.js";
 import { capitalized, date, incus } from "../core/format.js";
 import { html } from "../core/html.js";
+import { Skipped } from "../core/tasks.js";
 import { checkField, choiceField, textField } from "../widgets/fields.js";
 import { lines, note } from "../widgets/parts.js";
-import { restoreStep, subjectName, subjectWords } from "./backups.js";
+import { ownIDs, restoreStep, subjectName, subjectWords } from "./backups.js";
+import { changeSettings } from "./overrides.js";
 import { memberField } from "./placement.js";
 
-/** @import {Task} from "../core/tasks.js" */
-/** @import {Backup, MissingItem, MissingPlan, MissingRestore, Project} from "../core/types.js" */
+/** @import {Step, Task} from "../core/tasks.js" */
+/** @import {Backup, BackupStatus, MissingItem, MissingPlan, MissingRestore, Project} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
 
 /** @type {() => Promise<MissingPlan>} */
 export const loadMissingPlan = () => get("/1.0/backup-missing?all-projects=true");
@@ -32,11 +35,13 @@ function defaultBackup(versions, id) {
  * @param {Backup[]} backups all backups, the latest first; that of a container may include the volume
  * @param {Project | undefined} project
  * @param {string | undefined} problem why the server has planned no restore of this lost container or volume
+ * @param {BackupStatus[]} statuses of the existing containers and volumes
  * @returns {Action}
  */
-export function restoreDeleted(latest, backups, project, problem) {
+export function restoreDeleted(latest, backups, project, problem, statuses) {
   const id = latest.subject_id;
   const versions = backups.filter((b) => b.subject_id === id || b.volumes?.some((v) => v.subject_id === id));
+  const user = statuses.find((status) => versions.some((b) => ownIDs(status).includes(b.subject_id))); // a volume's former container
   const preferred = defaultBackup(versions, id);
   /** @type {(b: Backup) => [string, string]} */
   const choice = (b) => [b.id, `${date(b.created_at)}, ${b.name} in ${b.repository}${b.defect ? ` (${b.defect})` : ""}`];
@@ -47,7 +52,7 @@ export function restoreDeleted(latest, backups, project, problem) {
     body: ({ copy }) => [
       problem && html`<p class="bad">${problem}</p>`,
       choiceField("backup", "Backup", versions.map(choice), { defaultValue: preferred.id }),
-      memberField(project),
+      memberField(project, user?.location),
       checkField("copy", "As a copy with another name"),
       copy && textField("name", "Name of the copy", { required: true, defaultValue: `${latest.name}-restored` }),
       !latest.pool &&
@@ -57,12 +62,13 @@ export function restoreDeleted(latest, backups, project, problem) {
             : "The container starts if it was running. Volumes that still exist keep their present data.",
         ),
     ],
-    steps({ backup, copy, name = "", target }) {
+    overrides: changeSettings,
+    steps({ backup, copy, name = "", target, ...values }) {
       const chosen = versions.find((b) => b.id === backup) ?? preferred;
       const included = chosen.volumes?.find((v) => v.subject_id === id);
       const subject = included ? { ...included, project: latest.project } : chosen;
       const request = copy ? { name: name.trim(), copy: true } : { name: subject.name };
-      return [restoreStep(subject, chosen, included ? { ...request, volume_id: id } : request, target)];
+      return [restoreStep(subject, chosen, included ? { ...request, volume_id: id } : request, target, values)];
     },
   };
 }
@@ -72,31 +78,42 @@ export const planText = ({ backup, target, warning }) =>
   `From the backup of ${date(backup.created_at)}${target ? `, on ${target}` : ""}. ${capitalized(warning ?? "")}`;
 
 /**
- * restorePlanned asks for the plan again, so that it never repeats a restore. It continues after a failure.
- * @type {(task: Task, wanted: MissingItem[]) => Promise<void>}
+ * plannedSteps asks for the plan again, so that they never repeat a restore, and use only the backups that the user has seen.
+ * @type {(items: MissingItem[], values: Values, command?: string) => Step[]}
  */
-async function restorePlanned(task, wanted) {
-  const plan = await loadMissingPlan();
-  /** @type {Map<string, string>} by subject ID */
-  const failures = new Map();
-  for (const item of plan.items ?? []) {
-    if (!wanted.some((other) => other.subject_id === item.subject_id)) continue;
-    const { restore } = item;
-    try {
-      if (task.isCancelled) throw new Error("Cancelled");
-      if (!restore) throw new APIError(item.problem ?? "", 0, item.hint ?? "");
-      if (restore.needs?.some((id) => failures.has(id))) throw new Error("One of its volumes was not restored");
-      await restoreStep(item, restore.backup, restore.post, restore.target).run(task);
-      task.note(restore.warning);
-    } catch (thrown) {
-      const { message, hint } = asAPIError(thrown);
-      failures.set(item.subject_id, `${subjectName(item)}: ${message}${hint && ` (${hint})`}`);
+function plannedSteps(items, values, command) {
+  /** @type {MissingPlan | undefined} */
+  let plan;
+  /** @type {Set<string>} the subject IDs that are still missing after their step */
+  const failed = new Set();
+  /** @type {(task: Task, seen: MissingItem) => Promise<void>} */
+  async function restore(task, seen) {
+    failed.add(seen.subject_id);
+    plan ??= await loadMissingPlan();
+    for (const text of unreadableTexts(plan)) task.note(text);
+    const item = plan.items?.find((other) => other.subject_id === seen.subject_id);
+    if (!item) {
+      failed.delete(seen.subject_id);
+      throw new Skipped("It is no longer missing.");
     }
+    if (!item.restore) throw new APIError(item.problem ?? "", 0, item.hint ?? "");
+    const { backup, post, target, needs, warning } = item.restore;
+    if (backup.id !== seen.restore?.backup.id) throw new Error("Its plan now has another backup; nothing was restored");
+    if (needs?.some((id) => failed.has(id))) throw new Error("One of its volumes was not restored");
+    await restoreStep(item, backup, post, target, item.pool ? {} : values).run(task);
+    failed.delete(seen.subject_id);
+    task.note(warning);
   }
-  const remaining = await loadMissingPlan();
-  const problems = [...failures.values(), ...unreadableTexts(remaining)];
-  if (remaining.items?.length) problems.push(`Still missing: ${remaining.items.map(subjectName).join(", ")}`);
-  if (problems.length > 0) throw new Error(problems.join("\n"));
+  return items.map((item) => {
+    const { restore: planned, pool, problem = "It cannot be restored." } = item;
+    const own = planned && restoreStep(item, planned.backup, planned.post, planned.target, pool ? {} : values).command;
+    return {
+      subject: subjectName(item),
+      command: command ?? own ?? "",
+      obstacle: planned ? "" : problem,
+      run: (task) => restore(task, item),
+    };
+  });
 }
 
 /** @param {MissingPlan} plan */
@@ -114,7 +131,9 @@ export function restoreMissing(items) {
       lines(able.map((item) => item.restore && html`<strong>${subjectName(item)}</strong>: ${planText(item.restore)}`)),
       html`<p>Containers start if they were running, so make sure that the lost server stays off. Keep this page open until the end.</p>`,
     ],
-    steps: () => [{ command: incus("", "backup", "restore", "--missing"), run: (task) => restorePlanned(task, able) }],
+    independent: true,
+    isOrdered: true, // the plan has volumes before their containers
+    steps: () => plannedSteps(items, {}, incus("", "backup", "restore", "--missing")),
   };
 }
 
@@ -124,8 +143,8 @@ export function restoreLost(item, items) {
   return {
     ...restoreMissing(needed),
     subject: subjectName(item),
-    steps: () =>
-      needed.flatMap(({ restore, ...subject }) => (restore ? [restoreStep(subject, restore.backup, restore.post, restore.target)] : [])),
+    overrides: changeSettings,
+    steps: (values) => plannedSteps(needed, values),
   };
 }
 

@@ -7,13 +7,15 @@ import { html } from "../core/html.js";
 import { checkField } from "../widgets/fields.js";
 import { keyField } from "../widgets/key_fields.js";
 import { lines } from "../widgets/parts.js";
-import { needsContainer, setKeys } from "./configuration.js";
+import { guarded, needsContainer, setKeys } from "./configuration.js";
 import { forEach } from "./containers.js";
+import { overridesOf, permitKill, skipReadiness } from "./overrides.js";
 
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Step} from "../core/tasks.js" */
 /** @import {Container, Operation, Replica} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
+/** @import {Values} from "../widgets/fields.js" */
 
 export const defaultInterval = "1m";
 
@@ -102,6 +104,15 @@ const restoreNote = (replica) =>
   replica?.holder_evacuated &&
   html`<p>This ends the evacuation of ${replica.holder}, which also starts the containers that it has stopped there.</p>`;
 
+/**
+ * promotionStep names the epoch that the user has seen, so that it never undoes a promotion that has happened meanwhile.
+ * @type {(c: Container, action: string, replica: Replica | undefined, values: Values) => Step}
+ */
+function promotionStep(c, action, replica, values) {
+  const { request, flags } = overridesOf(values);
+  return replicaStep(c, "promote", { action, epoch: replica?.epoch, ...request }, ...flags, action === "takeover" ? "--yes" : "");
+}
+
 /** @type {(c: Container, replica: Replica) => Action} */
 export const switchOver = (c, replica) => ({
   verb: "Switch over",
@@ -112,7 +123,8 @@ export const switchOver = (c, replica) => ({
     html`<p>The container restarts on ${replica.holder}, and ${replica.owner} then holds the replica. No data are lost.</p>`,
     restoreNote(replica),
   ],
-  steps: () => [replicaStep(c, "promote", { action: "switchover" })],
+  overrides: permitKill,
+  steps: (values) => [guarded(c, promotionStep(c, "switchover", replica, values))],
 });
 
 /** @param {Replica} replica */
@@ -125,10 +137,7 @@ function takeoverObstacle({ replica }) {
   return needsReplica(replica) || needsRestore(replica) || (replica.age_seconds < 0 ? "Its replica has no data yet." : "");
 }
 
-/**
- * promote names the epoch that the user has seen, so that it never undoes a takeover that has happened meanwhile.
- * @param {Item[]} items
- */
+/** @param {Item[]} items */
 export const promote = (items) =>
   forEach(items, {
     verb: "Promote",
@@ -147,5 +156,6 @@ export const promote = (items) =>
       html`<p>If the former member returns with its disks, it keeps those writes as a diverged copy. If it is only partitioned, or only
         ${" "}its daemon is down, a container may also run there until the member reaches the cluster again.</p>`,
     ],
-    step: ({ container, replica }) => replicaStep(container, "promote", { action: "takeover", epoch: replica?.epoch }, "--yes"),
+    overrides: skipReadiness,
+    step: ({ container, replica }, values) => promotionStep(container, "takeover", replica, values),
   });

@@ -7,10 +7,9 @@ import { html } from "../core/html.js";
 import { isInProgress, rolloutURL } from "../core/rollout.js";
 import { checkField, choiceField, fieldRow, textField } from "../widgets/fields.js";
 import { lines, note, notice } from "../widgets/parts.js";
-import { withSource } from "../widgets/with_source.js";
+import { Plan } from "./plans.js";
 
 /** @import {Content} from "../core/html.js" */
-/** @import {Source} from "../core/resource.js" */
 /** @import {Step} from "../core/tasks.js" */
 /** @import {Rollout, RolloutInstance, RolloutPlan, RolloutPlanMember} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
@@ -72,12 +71,12 @@ const selectionOf = (values) => ({
   if_needed: Boolean(values.needed),
 });
 
-/** @type {(selection: Selection) => Source<RolloutPlan>} */
-const planSource = (selection) => ({
-  key: `plan ${JSON.stringify(selection)}`,
-  seconds: Infinity,
-  load: async () => (await call("POST", `${rolloutURL}/plan`, selection)).value,
-});
+/** @param {RolloutPlan} plan */
+const essenceOf = ({ members, outages }) => [members.map((m) => m.name).toSorted(), outages?.toSorted()];
+
+/** @type {(selection: Selection) => Plan<RolloutPlan>} */
+const planOf = (selection) =>
+  new Plan(`plan ${JSON.stringify(selection)}`, async () => (await call("POST", `${rolloutURL}/plan`, selection)).value, essenceOf);
 
 /**
  * isSelected is false until the form has been read, and while its list of members is empty, which the API would take for all members.
@@ -122,9 +121,9 @@ export const reboot = (current, ifNeeded) => ({
       textField("settle", "Settle time", { placeholder: "30s", help: "How long the cluster must be healthy before each member" }),
       textField("timeout", "Timeout", { placeholder: "30m", help: "The rollout pauses if a step makes no progress for this long" }),
     )}</div></details>`,
-    isSelected(values) && withSource(planSource(selectionOf(values)), (plan) => planText(plan, values)),
+    isSelected(values) && planOf(selectionOf(values)).show((plan) => planText(plan, values)),
   ],
-  steps: (values) => (isSelected(values) ? [rebootStep(values)] : []),
+  steps: (values) => (isSelected(values) ? [planOf(selectionOf(values)).guard(values, rebootStep(values))] : []),
   isReady: ({ planned }) => Boolean(planned),
 });
 

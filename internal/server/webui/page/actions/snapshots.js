@@ -1,7 +1,7 @@
 // Actions on the snapshots of containers.
 
 import { get, path } from "../core/api.js";
-import { attachedVolumes, containerURL, isActive } from "../core/containers.js";
+import { attachedVolumes, containerURL, isActive, setting } from "../core/containers.js";
 import { date, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
@@ -15,6 +15,12 @@ import { forEach } from "./containers.js";
 /** @import {Action} from "../widgets/action.js" */
 /** @import {Values} from "../widgets/fields.js" */
 
+/** @param {Container} c beside a schedule, snapshots.expiry applies only to the scheduled snapshots */
+function manualExpiry(c) {
+  const span = setting(c, "snapshots.expiry.manual") || (setting(c, "snapshots.schedule") ? "" : setting(c, "snapshots.expiry"));
+  return /[1-9]/.test(span) ? span : "";
+}
+
 /** @param {Item[]} items */
 export const snapshot = (items) =>
   forEach(items, {
@@ -23,6 +29,9 @@ export const snapshot = (items) =>
     body: (able) => [
       html`<p>A snapshot has the root disk and the configuration. It is on the same disk as its container, so it is no backup.</p>`,
       textField("name", "Name", { placeholder: "Automatic" }),
+      [...new Set(able.map((item) => manualExpiry(item.container)))].map(
+        (span) => span && html`<p class="doubt">The settings of ${able.length > 1 ? "a" : "the"} container delete it after ${span}.</p>`,
+      ),
       able.some((item) => attachedVolumes(item.container).length > 0) &&
         checkField("volumes", "Include the attached volumes", { defaultChecked: true }),
     ],

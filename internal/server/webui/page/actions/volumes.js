@@ -94,7 +94,7 @@ export function attachable(project, volumes) {
   return volumes.filter((v) => v.project === owner && v.content_type === "filesystem");
 }
 
-/** @param {Volume} v */
+/** @param {{pool?: string, location: string}} v */
 export const placeOf = (v) => (isClustered() ? `in ${v.pool} on ${v.location}` : `in ${v.pool}`);
 
 /**

@@ -12,11 +12,13 @@ export class APIError extends Error {
    * @param {string} message
    * @param {number} status
    * @param {string} hint the next step
+   * @param {string} [detail] the daemon's code for this particular refusal
    */
-  constructor(message, status, hint) {
+  constructor(message, status, hint, detail = "") {
     super(message);
     this.status = status;
     this.hint = hint;
+    this.detail = detail;
   }
 }
 
@@ -92,7 +94,7 @@ async function send(method, url, body, headers, timeout = method === "GET" ? rea
 function refusal(text, status) {
   try {
     const envelope = JSON.parse(text);
-    return new APIError(envelope.error, envelope.error_code, envelope.metadata?.hint ?? "");
+    return new APIError(envelope.error, envelope.error_code, envelope.metadata?.hint ?? "", envelope.metadata?.detail);
   } catch {
     return new APIError(text.slice(0, 300), status, ""); // a proxy has answered
   }
@@ -119,6 +121,9 @@ export async function call(method, url, body, headers, timeout) {
 
 /** @type {<T>(url: string) => Promise<T>} */
 export const get = async (url) => (await call("GET", url)).value;
+
+/** @type {<T>(url: string) => Promise<T | null>} null if the server says that there is no such object */
+export const getIfPresent = (url) => get(url).catch((error) => (asAPIError(error).status === 404 ? null : Promise.reject(error)));
 
 /** @type {(url: string) => Promise<string>} */
 export const getText = async (url) => decoded((await send("GET", url)).bytes);

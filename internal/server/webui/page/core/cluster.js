@@ -133,13 +133,20 @@ export const isWitness = (m) => m.roles.includes("witness");
 export const targets = () => cluster.value.members.filter((m) => memberStatus(m) === "Online" && !isWitness(m)).map((m) => m.server_name);
 
 /**
- * memberStatus tells a silent member from a responsive one. The API calls both online until the offline threshold.
+ * memberStatus tells a silent member from a responsive one. The API calls both online until the offline threshold. It also shows a
+ * maintenance in place of "Offline".
  * @param {Member} m
  */
-export const memberStatus = (m) => (m.silent ? "No response" : m.status);
+export function memberStatus(m) {
+  if (m.offline) return `Offline (${m.status.toLowerCase()})`;
+  return m.silent ? "No response" : m.status;
+}
 
 /** @param {Member} m */
-export const isDown = (m) => ["Offline", "No response"].includes(memberStatus(m));
+export const isOffline = (m) => Boolean(m.offline) || m.status === "Offline";
+
+/** @param {Member} m */
+export const isDown = (m) => isOffline(m) || Boolean(m.silent);
 
 // The following functions return why an action cannot work, or "".
 

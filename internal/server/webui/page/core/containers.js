@@ -20,6 +20,12 @@ export const containerPage = (c, ...tab) => pageURL("containers", c.project, c.n
 /** @param {Identity} c */
 export const containerKey = (c) => `${c.project}/${c.name}`;
 
+/**
+ * lifetimeKey tells a container from a later one of its name. An imported container keeps its time of creation, so that is not enough.
+ * @param {Container} c
+ */
+export const lifetimeKey = (c) => `${containerKey(c)} ${c.created_at} ${c.config["volatile.uuid"]}`;
+
 /** @type {(text: string) => Identity} the container that a URL of the API names */
 export function containerAt(text) {
   const url = new URL(text, location.origin);

@@ -2,7 +2,7 @@
 
 import { attachedVolumes, containerKey, instanceOf, isRunning, isTrue } from "./containers.js";
 import { ago, isTime } from "./format.js";
-import { useResource } from "./resource.js";
+import { useOptional, useResource } from "./resource.js";
 import * as sources from "./sources.js";
 import { useShutdowns } from "./tasks.js";
 
@@ -13,6 +13,7 @@ import { useShutdowns } from "./tasks.js";
  * An Item is a container with what has been loaded about it so far.
  * @typedef {object} Item
  * @property {Container} container
+ * @property {Record<"replica" | "backup", Resource<unknown>>} origins only with the value of its origin is a missing property absent
  * @property {sources.Usage} [usage]
  * @property {Replica} [replica]
  * @property {BackupStatus} [backup]
@@ -35,7 +36,7 @@ export function useInventory({ showsUsage = false } = {}) {
   const containers = useResource(sources.containers);
   const replicas = useResource(sources.replicasAmong(containers.value ?? []));
   const statuses = useResource(sources.backupStatuses);
-  const projects = useResource(sources.projects);
+  const projects = useOptional(useResource(sources.projects));
   const shutdowns = useShutdowns();
   const usageSource = showsUsage ? sources.usages : sources.monitoredUsages(containers.value ?? []);
   const usages = useResource(containers.value ? usageSource : null); // it must not delay the list
@@ -43,7 +44,7 @@ export function useInventory({ showsUsage = false } = {}) {
   const usageByKey = indexed(usages.value, (usage) => usage.key);
   const replicaOf = indexed(replicas.value, (replica) => containerKey(instanceOf(replica)));
   const backupOf = indexed(statuses.value?.filter(isOfContainer), containerKey);
-  const projectOf = indexed(projects.value, (project) => project.name);
+  const projectOf = indexed(projects, (project) => project.name);
   const value = containers.value?.map((container) => {
     const key = containerKey(container);
     const usage = usageByKey.get(key);
@@ -51,6 +52,7 @@ export function useInventory({ showsUsage = false } = {}) {
     const project = projectOf.get(container.project);
     return {
       container,
+      origins: { replica: replicas, backup: statuses },
       usage: isCurrent ? usage : undefined,
       replica: replicaOf.get(key),
       backup: backupOf.get(key),
@@ -65,6 +67,12 @@ export function useInventory({ showsUsage = false } = {}) {
 
 /** @param {BackupStatus} status */
 export const isOfContainer = (status) => status.type === "instance";
+
+/**
+ * lastBackupText names the repository if it has no backup, because others may have some.
+ * @param {BackupStatus} status
+ */
+export const lastBackupText = ({ last_backup_at: time, repository }) => (!isTime(time) && repository ? `none in ${repository}` : ago(time));
 
 /**
  * excludesVolumes reports whether the backups of a container leave out one of its volumes.
@@ -120,8 +128,8 @@ export function healthFaults({ container, usage }) {
 const healthProblem = (item) => Object.values(healthFaults(item)).find(Boolean) ?? "";
 
 /** @param {Item} item */
-function protectionProblem({ container, replica }) {
-  if (!replica) return isRunning(container) && !container.ephemeral ? "no replica" : "";
+function protectionProblem({ container, replica, origins }) {
+  if (!replica) return origins.replica.value !== undefined && isRunning(container) && !container.ephemeral ? "no replica" : "";
   if (replica.interval === "0s") return container.ephemeral ? "" : `no replica: ${replica.failover_reason}`;
   if (replica.state !== "current") return replica.failure || `its replica is ${replica.state}`;
   return replica.failover === "unprotected" ? (replica.failover_reason ?? "no automatic failover") : "";
@@ -131,7 +139,7 @@ function protectionProblem({ container, replica }) {
 function backupProblem({ container, backup }) {
   if (!backup || backup.excluded || container.ephemeral) return "";
   if (backup.problem) return backup.problem;
-  if (!isTime(backup.last_backup_at)) return backup.repository ? "never backed up" : "no regular backups";
+  if (!isTime(backup.last_backup_at)) return backup.repository ? `no backup in ${backup.repository}` : "no regular backups";
   const isOld = !backup.schedule && Date.now() - Date.parse(backup.last_backup_at) > recentDays * 86400_000;
   return isOld ? `backed up ${ago(backup.last_backup_at)}` : "";
 }

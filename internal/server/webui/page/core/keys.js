@@ -45,7 +45,7 @@ export function parseTimeOfDay(schedule) {
 /** @param {string} schedule */
 export function scheduleText(schedule) {
   const at = parseTimeOfDay(schedule);
-  if (at) return `Every ${weekdays[Number(at.day)] ?? "day"} at ${at.time}`;
+  if (at) return `Every ${weekdays[Number(at.day)] ?? "day"} at ${at.time} in the member's time zone`;
   return /^@[a-z]+$/.test(schedule) ? capitalized(schedule.slice(1)) : schedule;
 }
 

@@ -259,20 +259,20 @@ export function useProblems(items, rollout) {
   /** @type {Resource<{config: Config}>} */
   const server = useResource(isAdministrator() ? urlSource("/1.0", 30) : null);
   const diagnosis = useResource(isAdministrator() ? sources.diagnosis : null);
-  const statuses = useResource(sources.backupStatuses).value ?? [];
+  const statuses = useResource(sources.backupStatuses);
 
   const byKey = new Map(items.map((item) => [containerKey(item.container), item]));
   const problems = [
-    ...cluster.value.members.filter(isDown).map((m) => offlineProblem(m.server_name, items)),
+    ...cluster.value.members.filter((m) => isDown(m) && m.status !== "Evacuated").map((m) => offlineProblem(m.server_name, items)),
     ...items.flatMap(containerProblems),
-    ...(server.value ? unscheduledVolumes(statuses, server.value.config) : []),
+    ...(server.value ? unscheduledVolumes(statuses.value ?? [], server.value.config) : []),
     ...(copies.value ?? []).map((copy) => divergedProblem(copy, byKey.get(containerKey(instanceOf(copy))))),
   ];
   for (const w of warnings.value ?? []) {
     if (w.status !== "resolved") addWarning(problems, w, warningSubject(w, byKey));
   }
   for (const f of diagnosis.value?.findings ?? []) addFinding(problems, f, server.value?.config ?? {}, byKey);
-  const used = isAdministrator() ? [copies, warnings, server, diagnosis] : [copies];
+  const used = isAdministrator() ? [copies, warnings, server, diagnosis, statuses] : [copies];
   const error = used.find((resource) => resource.error)?.error;
   const current = problems.filter((p) => !rollout || !isSettled(p, rollout));
   return { problems: current, error, isComplete: used.every((resource) => resource.value), checkedAt: diagnosis.value?.checked_at };

@@ -4,7 +4,8 @@
 // silent sends no event. The pause between two loads grows with the number of objects, so the cost of an idle page does not
 // grow with the cluster. An event shortens the pause, and an action of this page ends it.
 
-import { asAPIError, get, openSockets } from "./api.js";
+import { useLayoutEffect } from "../lib/hooks.js";
+import { APIError, asAPIError, get, getIfPresent, openSockets } from "./api.js";
 import { Store, useStore } from "./store.js";
 
 /**
@@ -18,9 +19,11 @@ import { Store, useStore } from "./store.js";
  */
 
 /**
- * A Resource keeps its last value after an error, unless the object is gone or forbidden.
+ * A Resource is loading without a value and an error, has failed with only an error, and is stale with both. It keeps its last value
+ * after an error, unless the object is gone or forbidden. An absent object is a value, such as null or an empty list.
+ * A view shows a resource by loaded or inline in widgets/parts.js, or reads it by useOptional.
  * @template T
- * @typedef {{value?: T, error?: import("./api.js").APIError}} Resource
+ * @typedef {{value?: T, error?: APIError}} Resource
  */
 
 export const objectsPerPause = 50;
@@ -29,6 +32,7 @@ export const objectsPerPause = 50;
 const retryPause = 5000;
 const cacheLifetime = 60_000;
 const refreshTimeout = 10_000;
+const slowLoad = 20_000;
 
 /** The parts of its pause that a source waits after an event, and after an action. */
 const afterEvent = 0.1;
@@ -69,20 +73,23 @@ class Entry extends Store {
     this.isLoading = true;
     this.pauseFactor = 1;
     const waiters = this.waiters.splice(0);
+    const slow = new APIError("The server is slow to answer, so these data are old", 0, "");
+    const timer = setTimeout(() => this.value.value !== undefined && this.set({ value: this.value.value, error: slow }), slowLoad);
     try {
       this.set({ value: await this.source.load(this.value.value) });
     } catch (thrown) {
       const error = asAPIError(thrown);
       this.set({ value: [403, 404].includes(error.status) ? undefined : this.value.value, error });
     }
+    clearTimeout(timer);
     this.loadedAt = performance.now();
     this.isLoading = false;
     for (const resolve of waiters) resolve();
   }
 }
 
-/** @type {Map<string, Entry<unknown>>} */
-const entries = new Map();
+/** @type {Map<string, Entry<unknown>>} by the key of the source; only tests import it */
+export const entries = new Map();
 
 /** @type {Store<Resource<never>>} */
 const absent = new Store({});
@@ -94,6 +101,9 @@ const absent = new Store({});
  * @returns {Source<T>}
  */
 export const urlSource = (url, seconds) => ({ key: url, load: () => get(url), seconds });
+
+/** @type {<T>(url: string, seconds: number) => Source<T | null>} for an object that may be absent */
+export const optionalSource = (url, seconds) => ({ key: url, load: () => getIfPresent(url), seconds });
 
 /**
  * useResource returns the current data of a source. Without a source, there is neither a value nor an error. Among the sources
@@ -110,6 +120,36 @@ export function useResource(source) {
   const entry = source && entries.get(source.key);
   if (entry) entry.source = /** @type {Source<unknown>} */ (source);
   return useStore(/** @type {Store<Resource<T>>} */ (entry ?? absent));
+}
+
+/**
+ * joined has a value once all its parts have one, and the first of their errors.
+ * @template {Record<string, Resource<unknown>>} R
+ * @param {R} parts
+ * @returns {Resource<{[Name in keyof R]: Exclude<R[Name]["value"], undefined>}>}
+ */
+export function joined(parts) {
+  const values = Object.entries(parts).map(([name, { value }]) => [name, value]);
+  const isComplete = values.every(([, value]) => value !== undefined);
+  return { value: isComplete ? Object.fromEntries(values) : undefined, error: Object.values(parts).find(({ error }) => error)?.error };
+}
+
+/** The errors of useOptional, which the frame of the page shows. */
+export const optionalFailures = new Store(/** @type {{error: APIError}[]} */ ([]));
+
+/**
+ * useOptional returns the value of a resource without which a view says less, but nothing false.
+ * @template T
+ * @param {Resource<T>} resource
+ */
+export function useOptional({ value, error }) {
+  useLayoutEffect(() => {
+    if (!error) return;
+    const failure = { error };
+    optionalFailures.set([...optionalFailures.value, failure]);
+    return () => optionalFailures.set(optionalFailures.value.filter((other) => other !== failure));
+  }, [error]);
+  return value;
 }
 
 function loadDue() {

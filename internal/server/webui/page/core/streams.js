@@ -11,6 +11,7 @@ const refusal =
  * @typedef {object} Ending
  * @property {string} failure empty after a success
  * @property {boolean} isLost the connection broke before the output had ended
+ * @property {boolean} [hasExited] the failure is only an exit code
  */
 
 /**
@@ -60,8 +61,8 @@ export async function attach(url, request, onOutput, signal) {
       sendIfOpen(control, JSON.stringify({ command: "window-resize", args: { width: String(width), height: String(height) } })),
     ended: closed.then(async ({ wasClean }) => {
       if (isOpen && !isComplete && !wasClean) return { failure: "The connection was lost.", isLost: true };
-      const { failure, isLost } = await endingOf(operation);
-      return { failure: failure || (isOpen ? "" : refusal), isLost };
+      const ending = await endingOf(operation);
+      return { ...ending, failure: ending.failure || (isOpen ? "" : refusal) };
     }),
   };
 }
@@ -82,7 +83,7 @@ async function endingOf(operation) {
   try {
     /** @type {Operation} */
     const ended = await get(path`/1.0/operations/${operation.id}/wait?timeout=3`);
-    return { failure: ended.err, isLost: ended.metadata?.reason === "shutting_down" };
+    return { failure: ended.err, isLost: ended.metadata?.reason === "shutting_down", hasExited: Number(ended.metadata?.return) > 0 };
   } catch (error) {
     const { failure, isLost } = endingAfter(error);
     return { failure, isLost: isLost || asAPIError(error).status === 404 }; // a restarted daemon has forgotten the operation

@@ -2,16 +2,23 @@
 
 import { APIError, asAPIError, call, get, path } from "./api.js";
 import { containerAt, containerKey } from "./containers.js";
-import { refreshAll, useResource } from "./resource.js";
+import { refreshAll, useOptional, useResource } from "./resource.js";
 import { operations } from "./sources.js";
 import { Store, useStore } from "./store.js";
 
 /** @import {Operation} from "./types.js" */
 
 /**
- * A Step is one or more requests, and the command that does the same.
- * @typedef {{command: string, run: (task: Task) => Promise<unknown>}} Step
+ * A Step is a request, and the command that does the same.
+ * @typedef {object} Step
+ * @property {string} command
+ * @property {(task: Task) => Promise<unknown>} run
+ * @property {string} [subject] names its object in the result of an action on several objects
+ * @property {string} [obstacle] why it is skipped
  */
+
+/** A step throws Skipped if it finds that it has nothing to do. */
+export class Skipped extends Error {}
 
 /** How many independent steps run at a time. Each occupies one of the browser's six connections to the server. */
 const concurrency = 3;
@@ -39,7 +46,7 @@ export function shutdownOf(op) {
 
 /** useShutdowns returns those operations by the key of their container: this page's at once, and the others within seconds. */
 export function useShutdowns() {
-  const polled = useResource({ ...operations, key: "shutdowns", seconds: 8 }).value ?? [];
+  const polled = useOptional(useResource({ ...operations, key: "shutdowns", seconds: 8 })) ?? [];
   const own = useStore(tasks).flatMap((task) => [...task.operations.values()]);
   return new Map([...polled, ...own].filter(shutdownOf).map((op) => [containerKey(containersOf(op)[0]), op]));
 }
@@ -51,9 +58,14 @@ export class Task {
   isCancelled = false;
   /** An edit ends only when the page shows its result. The next dialog would otherwise take it for a change by somebody else. */
   isEdit = false;
-  completed = 0;
-  /** @type {{command: string, error: APIError}[]} */
+  /** @type {Step[]} */
+  completed = [];
+  /** @type {{step: Step, reason: string}[]} */
+  skipped = [];
+  /** @type {{step: Step, error: APIError}[]} */
   failures = [];
+  /** @type {(() => void) | undefined} opens the dialog again, if that has options that can overcome a failure */
+  reconsider;
   /** @type {string[]} warnings and remarks of the server */
   notes = [];
   /** @type {Map<string, Operation>} the operations that are running, by ID */
@@ -66,8 +78,9 @@ export class Task {
   constructor(title, steps) {
     this.title = title;
     this.total = steps.length;
+    this.skipped = steps.flatMap((step) => (step.obstacle ? [{ step, reason: step.obstacle }] : []));
     /** The steps that have not begun. */
-    this.pending = [...steps];
+    this.pending = steps.filter((step) => !step.obstacle);
   }
 
   /**
@@ -112,7 +125,8 @@ export class Task {
       this.operations.delete(begun.id);
     }
     this.note(operation.metadata?.killed);
-    if (operation.status_code !== 200) throw new APIError(operation.err || operation.status, 0, String(operation.metadata?.hint ?? ""));
+    const { hint = "", detail = "" } = operation.metadata ?? {};
+    if (operation.status_code !== 200) throw new APIError(operation.err || operation.status, 0, String(hint), String(detail));
     this.note(operation.metadata?.remains);
     return operation;
   }
@@ -124,9 +138,10 @@ export class Task {
       if (!step) return;
       try {
         await step.run(this);
-        this.completed++;
+        this.completed.push(step);
       } catch (error) {
-        this.failures.push({ command: step.command, error: asAPIError(error) });
+        if (error instanceof Skipped) this.skipped.push({ step, reason: error.message });
+        else this.failures.push({ step, error: asAPIError(error) });
       }
       tasks.set(tasks.value);
     }
@@ -147,7 +162,7 @@ export class Task {
   }
 
   hasSucceeded() {
-    return !this.isRunning && this.completed === this.total;
+    return !this.isRunning && this.completed.length === this.total;
   }
 
   dismiss() {
@@ -160,12 +175,12 @@ export class Task {
  * and notes are shown until they are dismissed.
  * @param {string} title
  * @param {Step[]} steps
- * @param {boolean} independent the steps may run concurrently, and continue after a failure
+ * @param {boolean} independent the steps continue after a failure and, unless isOrdered, may run concurrently
  */
-export async function runTask(title, steps, independent) {
+export async function runTask(title, steps, independent, isOrdered = false) {
   const task = new Task(title, steps);
   tasks.set([...tasks.value.filter((other) => !other.hasSucceeded() || other.notes.length > 0), task]);
-  await Promise.all(Array.from({ length: independent ? concurrency : 1 }, () => task.work(!independent)));
+  await Promise.all(Array.from({ length: independent && !isOrdered ? concurrency : 1 }, () => task.work(!independent)));
   const refresh = refreshAll();
   if (task.isEdit) await refresh;
   task.isRunning = false;

@@ -1,6 +1,6 @@
 // The cluster's backups: what is missing, what is backed up, what was deleted, and the repositories.
 
-import { backUpSubject, deadMemberAdvice, subjectName } from "../actions/backups.js";
+import { backUpSubject, deadMemberAdvice, ownIDs, subjectName } from "../actions/backups.js";
 import {
   giveUp,
   hasRecord,
@@ -12,14 +12,15 @@ import {
   unreadableTexts,
 } from "../actions/recovery.js";
 import { addRepository, confirmKit, downloadKit, repositoryActions } from "../actions/repositories.js";
+import { placeOf } from "../actions/volumes.js";
 import { asAPIError, get, path } from "../core/api.js";
 import { isAdministrator, isClustered, needsMember } from "../core/cluster.js";
 import { containerPage } from "../core/containers.js";
 import { ago, bytes, capitalized, date } from "../core/format.js";
 import { html } from "../core/html.js";
-import { incompleteText } from "../core/inventory.js";
+import { incompleteText, lastBackupText } from "../core/inventory.js";
 import { scheduleText } from "../core/keys.js";
-import { useResource } from "../core/resource.js";
+import { useOptional, useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { h } from "../lib/preact.js";
@@ -83,8 +84,8 @@ function statusTable(statuses, repositories, projects) {
     pageSize: 10,
     empty: "There are no containers or volumes.",
     columns: [
-      { name: "Name", value: subjectName, cell: (s) => link(pageOf(s), subjectName(s)) },
-      { name: "Latest backup", value: (s) => Date.parse(s.last_backup_at ?? "") || 0, cell: (s) => ago(s.last_backup_at) },
+      { name: "Name", value: subjectName, cell: (s) => [link(pageOf(s), subjectName(s)), s.pool && html`<small>${placeOf(s)}</small>`] },
+      { name: "Latest backup", value: (s) => Date.parse(s.last_backup_at ?? "") || 0, cell: lastBackupText },
       { name: "Schedule", value: (s) => (s.excluded ? "Excluded" : scheduleText(s.schedule)) },
       { name: "Repository", value: (s) => s.repository },
       {
@@ -130,13 +131,12 @@ const allBackups = (repositories) => ({
 
 /** @type {(backups: Backup[], statuses: BackupStatus[], missing: MissingItem[], projects: Project[]) => Content} */
 function deletedTable(backups, statuses, missing, projects) {
-  const listed = new Set([
-    ...statuses.flatMap((s) => [s.subject_id, ...(s.origins ?? [])]),
-    ...missing.filter((item) => item.restore).map((item) => item.subject_id),
-  ]);
+  const listed = new Set([...statuses.flatMap(ownIDs), ...missing.filter((item) => item.restore).map((item) => item.subject_id)]);
   /** @type {Map<string, Backup[]>} */
   const versions = new Map();
-  for (const backup of backups) {
+  // The volumes of a deleted container return with it, so only those of an existing one have rows of their own.
+  const parts = backups.flatMap((b) => (listed.has(b.subject_id) ? (b.volumes ?? []).map((v) => ({ ...b, size: 0, ...v })) : [b]));
+  for (const backup of parts) {
     if (["cluster", "image"].includes(backup.type) || listed.has(backup.subject_id)) continue;
     versions.set(backup.subject_id, [...(versions.get(backup.subject_id) ?? []), backup]);
   }
@@ -147,12 +147,13 @@ function deletedTable(backups, statuses, missing, projects) {
     key: ([latest]) => latest.subject_id,
     sort: "-Latest backup",
     pageSize: 10,
-    empty: "No deleted container or volume has a backup of its own.",
+    empty: "No deleted container or volume has a backup.",
     columns: [
       { name: "Name", value: ([latest]) => subjectName(latest) + (latest.foreign ? " (of another cluster)" : "") },
+      { name: "Pool", value: ([latest]) => latest.pool ?? "" },
       { name: "Latest backup", value: ([latest]) => Date.parse(latest.created_at), cell: ([latest]) => date(latest.created_at) },
       { name: "Backups", kind: "number", value: (all) => all.length },
-      { name: "Size", kind: "number", value: ([latest]) => latest.size, cell: ([latest]) => bytes(latest.size) },
+      { name: "Size", kind: "number", value: ([latest]) => latest.size, cell: ([latest]) => latest.size > 0 && bytes(latest.size) },
       {
         name: "Actions",
         kind: "actions",
@@ -163,6 +164,7 @@ function deletedTable(backups, statuses, missing, projects) {
               backups,
               projects.find(({ name }) => name === latest.project),
               missing.find((item) => item.subject_id === latest.subject_id)?.problem,
+              statuses,
             ),
           ),
       },
@@ -203,7 +205,7 @@ const repositoryTable = (rows) =>
 
 /** @param {{repositories: Repository[], statuses: BackupStatus[]}} props */
 function Cards({ repositories, statuses }) {
-  const projects = useResource(sources.projects).value ?? [];
+  const projects = useOptional(useResource(sources.projects)) ?? [];
   const plan = useResource(repositories.length > 0 ? { key: "missing", seconds: Infinity, load: loadMissingPlan } : null);
   const listing = useResource(allBackups(repositories));
   const missing = plan.value?.items ?? [];
@@ -223,8 +225,7 @@ function Cards({ repositories, statuses }) {
       loaded(hasPlan ? listing : {}, ({ backups, errors }) => [
         errors.map((text) => notice("bad", text)),
         deletedTable(backups, statuses, missing, projects),
-        note(html`A volume that was backed up with its container returns with that container, or alone with${" "}
-          <code>incus backup restore --volume POOL/NAME</code>.`),
+        note("A volume that was backed up with a deleted container returns with that container."),
       ]),
     ),
   ];

@@ -1,7 +1,7 @@
 // The list and the detail view of a kind of object.
 
 import { html } from "../core/html.js";
-import { useResource } from "../core/resource.js";
+import { joined, useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { actionButton, commandBox } from "../widgets/action.js";
@@ -39,38 +39,37 @@ import { containerLink } from "./cells.js";
  */
 export function useCatalog(catalog, segments) {
   const { section, title, name, columns, create, createCommand, buttons } = catalog;
-  const resource = useResource(catalog.source);
-  const projects = useResource(sources.projects).value;
+  const resource = joined({ objects: useResource(catalog.source), projects: useResource(sources.projects) });
+  const { objects = [], projects = [] } = resource.value ?? {};
   /** @param {T} object */
   const urlOf = (object) => pageURL(section, ...catalog.segments(object).filter(Boolean));
 
-  /** @param {T[]} rows */
-  const list = (rows) =>
+  const list = () =>
     table({
       label: title,
-      rows,
+      rows: objects,
       key: urlOf,
       sort: "Name",
       empty: `There is no ${catalog.noun}.`,
       columns: [
         { name: "Name", value: name, cell: (object) => link(urlOf(object), name(object)) },
         ...columns,
-        buttons !== undefined && { name: "Actions", kind: "actions", cell: (object) => buttons(object, projects ?? []) },
+        buttons !== undefined && { name: "Actions", kind: "actions", cell: (object) => buttons(object, projects) },
       ],
     });
   if (segments.length === 0) {
-    const filter = Boolean(resource.value?.length) && filterField(`Filter the ${title}`);
-    const button = create && projects && actionButton(create(projects), { namesSubject: true, isPrimary: true });
+    const filter = objects.length > 0 && filterField(`Filter the ${title}`);
+    const button = create && resource.value && actionButton(create(projects), { namesSubject: true, isPrimary: true });
     const hint = createCommand && note(html`An administrator adds a ${catalog.noun} with <code>${createCommand}</code>.`);
     return html`${heading(title, toolbar(filter, button))}${card("", loaded(resource, list), hint)}`;
   }
 
-  return loaded(resource, (all) => {
-    const object = all.find((candidate) => urlOf(candidate) === pageURL(section, ...segments));
+  return loaded(resource, () => {
+    const object = objects.find((candidate) => urlOf(candidate) === pageURL(section, ...segments));
     if (!object) return notFound(catalog.noun, pageURL(section), "list");
     const properties = columns.flatMap((column) => (column ? [[column.name, (column.cell ?? column.value)?.(object)]] : []));
     const summary = card("Summary", facts(Object.fromEntries(properties)), commandBox([catalog.showCommand(object)]));
-    return [heading(name(object), toolbar(buttons?.(object, projects ?? []))), grid(summary, catalog.details(object, projects ?? []))];
+    return [heading(name(object), toolbar(buttons?.(object, projects))), grid(summary, catalog.details(object, projects))];
   });
 }
 

@@ -8,7 +8,7 @@ import { crashCode } from "../core/inventory.js";
 import { useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
 import { memberResources, memberState } from "../core/sources.js";
-import { badge, gauge, link } from "../widgets/parts.js";
+import { badge, gauge, inline, link } from "../widgets/parts.js";
 
 /** @import {Content} from "../core/html.js" */
 /** @import {Item} from "../core/inventory.js" */
@@ -41,6 +41,13 @@ export function protectionOf(replica) {
 /** @param {Replica} replica */
 export const replicaAge = (replica) => (replica.age_seconds < 0 ? "no data yet" : `${duration(replica.age_seconds)} ago`);
 
+/** @param {Item["backup"]} backup */
+function backupCell(backup) {
+  if (backup?.problem) return badge("Failing");
+  if (backup?.omitted_disks) return badge("Incomplete", "doubt");
+  return isTime(backup?.last_backup_at) && html`<time>${ago(backup.last_backup_at)}</time>`;
+}
+
 /** @type {Record<"name" | "status" | "replica" | "backup", Column<Item>>} */
 export const itemColumns = {
   name: { name: "Name", value: (item) => qualified(item.container), cell: (item) => containerLink(item.container) },
@@ -48,33 +55,23 @@ export const itemColumns = {
   replica: {
     name: "Replica",
     value: (item) => protectionOf(item.replica),
-    cell: (item) => item.replica && badge(protectionOf(item.replica)),
+    cell: ({ replica, origins }) => inline(origins.replica, () => replica && badge(protectionOf(replica))),
   },
   backup: {
     name: "Backup",
     value: ({ backup }) => Date.parse(backup?.last_backup_at ?? "") || 0,
-    cell({ backup }) {
-      if (backup?.problem) return badge("Failing");
-      if (backup?.omitted_disks) return badge("Incomplete", "doubt");
-      return isTime(backup?.last_backup_at) && html`<time>${ago(backup.last_backup_at)}</time>`;
-    },
+    cell: ({ backup, origins }) => inline(origins.backup, () => backupCell(backup)),
   },
 };
 
 /** @type {(m: Member) => Content} */
 export const memberBadge = (m) => badge(memberStatus(m));
 
-/** @param {Error} error */
-const unknown = (error) => html`<span class="quiet" title=${error.message}>unknown</span>`;
-
 /**
  * Measured shows a part of a member's state. Several of them share one request.
  * @param {{name: string, show: (state: MemberState) => Content}} props
  */
-export function Measured({ name, show }) {
-  const { value, error } = useResource(memberState(name));
-  return error ? unknown(error) : value && show(value);
-}
+export const Measured = ({ name, show }) => inline(useResource(memberState(name)), show);
 
 /** @type {(state: MemberState) => Content} */
 export const loadOf = ({ sysinfo }) => sysinfo.load_averages.map((load) => load.toFixed(2)).join(" · ");
@@ -83,10 +80,7 @@ export const loadOf = ({ sysinfo }) => sysinfo.load_averages.map((load) => load.
  * MemberMemory does not use the member's state, in which the page cache counts as used.
  * @param {{name: string}} props
  */
-export function MemberMemory({ name }) {
-  const { value, error } = useResource(memberResources(name));
-  return error ? unknown(error) : value && gauge(value.memory.used, value.memory.total);
-}
+export const MemberMemory = ({ name }) => inline(useResource(memberResources(name)), ({ memory }) => gauge(memory.used, memory.total));
 
 /** @type {(state: MemberState) => Content} */
 export const poolsOf = (state) =>

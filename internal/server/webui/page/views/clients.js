@@ -6,7 +6,7 @@ import { base64, utf8 } from "../core/encoding.js";
 import { date } from "../core/format.js";
 import { html } from "../core/html.js";
 import { loginLink } from "../core/login.js";
-import { urlSource, useResource } from "../core/resource.js";
+import { urlSource, useOptional, useResource } from "../core/resource.js";
 import { route } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
@@ -83,7 +83,7 @@ const tokenTable = (rows) =>
 
 export function Clients() {
   const clients = useResource(certificates);
-  const projects = useResource(sources.projects).value;
+  const projects = useOptional(useResource(sources.projects));
   const operations = useResource(isAdministrator() ? sources.operations : null);
   const tokens = operations.value?.filter((op) => op.class === "token" && op.status === "Running" && op.metadata?.request);
   const invited = tokens?.find((op) => op.id === route.value.query.get("invited"));

@@ -5,11 +5,11 @@ import { move, remove, restart, start, stop } from "../actions/containers.js";
 import { kill } from "../actions/problems.js";
 import { snapshot } from "../actions/snapshots.js";
 import { isClustered } from "../core/cluster.js";
-import { addresses, containerKey, containerPage, diskUsage, isRunning } from "../core/containers.js";
+import { addresses, containerPage, diskUsage, isRunning, lifetimeKey } from "../core/containers.js";
 import { bytes, counted, percent, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { concerns, useInventory } from "../core/inventory.js";
-import { useResource } from "../core/resource.js";
+import { useOptional, useResource } from "../core/resource.js";
 import { pageURL, route } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { useState } from "../lib/hooks.js";
@@ -23,7 +23,7 @@ import { containerLink, itemColumns, memberLink } from "./cells.js";
 /** @import {Column} from "../widgets/table.js" */
 
 /** @param {Item} item */
-const keyOf = (item) => containerKey(item.container);
+const keyOf = (item) => lifetimeKey(item.container);
 
 /** @type {(name: string, measure: (usage: sources.Usage) => number, format: (value: number) => string) => Column<Item>} */
 function usageColumn(name, measure, format) {
@@ -105,7 +105,7 @@ function selectionColumn(matching, selected, select) {
 
 export function Containers() {
   const inventory = useInventory({ showsUsage: true });
-  const repositories = useResource(sources.repositories).value ?? [];
+  const repositories = useOptional(useResource(sources.repositories));
   const [keys, select] = useState(/** @type {Set<string>} */ (new Set()));
 
   const show = route.value.query.get("show") ?? "";
@@ -142,5 +142,5 @@ export function Containers() {
       )}
     </div>`
     }
-    ${card("", loaded(inventory, list))}`;
+    ${card("", loaded(Object.hasOwn(concerns, show) && !inventory.isComplete ? { error: inventory.error } : inventory, list))}`;
 }

@@ -119,7 +119,7 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
     setBusy(true);
     const task = await runTask(`Create ${qualified(draft.container)}`, steps, false);
     setBusy(false);
-    if (task.completed > 0 && form?.isConnected) navigate(containerPage(draft.container));
+    if (task.completed.length > 0 && form?.isConnected) navigate(containerPage(draft.container));
   }
 
   const obstacle =

@@ -104,7 +104,8 @@ export function UnusedLink() {
 export function Account() {
   const { user, isLocal } = useStore(cluster);
   /** @type {import("../core/resource.js").Resource<import("../core/types.js").Client>} */
-  const { value: client } = useResource(isLocal ? null : urlSource(path`/1.0/certificates/${user}`, Infinity));
+  const certificate = useResource(isLocal ? null : urlSource(path`/1.0/certificates/${user}`, Infinity));
+  const client = certificate.value; // the fingerprint stands in for its name
   const name = isLocal ? user : client?.name || user.slice(0, 12);
   return html`<section id="account" aria-label="Account">
     <p><${Icon} name="user" /> <strong>${name}</strong></p>

@@ -7,12 +7,12 @@ import { attachedVolumes, containerKey, containerPage } from "../core/containers
 import { ago, counted, duration, isTime, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { excludesVolumes, isOfContainer, useInventory } from "../core/inventory.js";
-import { useResource } from "../core/resource.js";
+import { joined, useOptional, useResource } from "../core/resource.js";
 import { usePendingReboots } from "../core/rollout.js";
 import { pageURL } from "../core/router.js";
-import { backupStatuses } from "../core/sources.js";
+import { backupStatuses, replicasAmong } from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
-import { badge, card, facts, grid, heading, link, loaded, note, notFound, notice, toolbar } from "../widgets/parts.js";
+import { badge, card, facts, grid, heading, inline, link, loaded, note, notFound, notice, toolbar } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
 import { itemColumns, loadOf, Measured, MemberMemory, memberBadge, memberLink, poolsOf, replicaAge } from "./cells.js";
 import { roleOf } from "./diagram.js";
@@ -63,7 +63,12 @@ function remedies(own) {
       "Containers",
       own,
       "The member has no containers.",
-      { name: "Data", kind: "text", value: (item) => (item.replica ? 0 : 1), cell: prospect },
+      {
+        name: "Data",
+        kind: "text",
+        value: (item) => (item.replica ? 0 : 1),
+        cell: (item) => inline(joined(item.origins), () => prospect(item)),
+      },
       { name: "Actions", kind: "actions", cell: (item) => actionButton(promote([item])) },
     ),
   ];
@@ -75,7 +80,7 @@ function remedies(own) {
  */
 function LoneVolumes({ name, own }) {
   const attached = new Set(own.flatMap((item) => item.backup?.volume_ids ?? []));
-  const statuses = useResource(backupStatuses).value ?? [];
+  const statuses = useOptional(useResource(backupStatuses)) ?? [];
   const rows = statuses.filter((status) => !isOfContainer(status) && status.location === name && !attached.has(status.subject_id));
   const list = table({
     id: "volumes",
@@ -109,9 +114,9 @@ const heldTable = (held) =>
 /** @param {{segments: string[]}} props */
 export function MemberPage({ segments: [name] }) {
   const inventory = useInventory();
+  const replicas = useResource(replicasAmong(inventory.value?.map((item) => item.container) ?? []));
   const pendingReboot = usePendingReboots().get(name);
-  const listed = findMember(name);
-  const m = listed?.offline ? { ...listed, status: "Offline" } : listed; // the status of a member in maintenance hides that
+  const m = findMember(name);
   if (!m) return notFound("member", pageURL("members"), "members");
 
   /** @param {(state: MemberState) => Content} show */
@@ -158,7 +163,10 @@ export function MemberPage({ segments: [name] }) {
       !isWitness(m) && [
         card("Containers", loaded(inventory, containers)),
         isDown(m) && html`<${LoneVolumes} name=${name} own=${own} />`,
-        card("Replicas on this member", inventory.value && heldTable(inventory.value.filter((item) => item.replica?.holder === name))),
+        card(
+          "Replicas on this member",
+          loaded(joined({ items: inventory, replicas }), ({ items }) => heldTable(items.filter((item) => item.replica?.holder === name))),
+        ),
       ]
     }`;
 }

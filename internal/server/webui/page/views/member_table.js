@@ -30,7 +30,9 @@ export function memberTable(items, pageSize, pendingReboots) {
   /** @param {Member} m */
   function maintenance(m) {
     const away = evacuatedFrom(m.server_name, items);
-    return !isDown(m) && actionButton(m.status === "Online" && away === 0 ? evacuate(m) : restoreMember(m, away));
+    if (isDown(m)) return null;
+    const hasContainersAway = m.status !== "Online" || away > 0;
+    return [m.status !== "Evacuated" && actionButton(evacuate(m)), hasContainersAway && actionButton(restoreMember(m, away))];
   }
   /** @param {Member} m */
   function status(m) {

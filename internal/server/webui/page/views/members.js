@@ -6,7 +6,7 @@ import { cluster, findMember, isAdministrator, isClustered, isDown } from "../co
 import { date, isTime } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useMesh } from "../core/mesh.js";
-import { useResource } from "../core/resource.js";
+import { useOptional, useResource } from "../core/resource.js";
 import { hasRollouts, usePendingReboots, useRollout } from "../core/rollout.js";
 import { route } from "../core/router.js";
 import * as sources from "../core/sources.js";
@@ -46,11 +46,14 @@ function Waiting({ token }) {
  * @param {Operation[]} tokens
  */
 function joining(tokens) {
-  const name = route.value.query.get("joining");
+  const { query } = route.value;
+  const name = query.get("joining") ?? query.get("replacing");
   const token = tokens.map(tokenOf).find((candidate) => candidate.serverName === name);
   if (token) return html`<${Waiting} key=${token.secret} token=${token} />`;
   const m = name && findMember(name);
-  return m && !isDown(m) && notice("good", `${name} has joined the cluster: ${roleOf(m)}, ${m.message}`);
+  if (!m || isDown(m)) return null;
+  if (query.has("joining")) return notice("good", `${name} has joined the cluster: ${roleOf(m)}, ${m.message}`);
+  return notice("quiet", `${name} is online. Its token was used or revoked, or has expired.`); // the former server may be back
 }
 
 /** @param {Operation[]} rows */
@@ -76,7 +79,7 @@ const tokenTable = (rows) =>
 export function Members() {
   const hasTokens = isAdministrator() && isClustered();
   const operations = useResource(hasTokens ? sources.operations : null);
-  const containers = useResource(sources.containers);
+  const items = useOptional(useResource(sources.containers))?.map((container) => ({ container }));
   const tokens = operations.value?.filter((op) => op.class === "token" && op.status === "Running" && op.metadata?.serverName);
   const mesh = useMesh();
   const namesWithToken = (tokens ?? []).map((op) => tokenOf(op).serverName);
@@ -87,15 +90,8 @@ export function Members() {
   return html`
     ${heading("Members", toolbar(rebootButton, actionButton(add, { namesSubject: true, isPrimary: true })))}
     ${tokens && joining(tokens)}
-    ${hasRollouts() && (rollout.value || rollout.error) && html`<div class="stack">${loaded(rollout, (r) => r && rolloutCard(r))}</div>`}
-    ${card(
-      "",
-      memberTable(
-        containers.value?.map((container) => ({ container })),
-        10,
-        pendingReboots,
-      ),
-    )}
+    ${hasRollouts() && (rollout.value || rollout.error) && html`<div class="stack">${loaded(rollout, (r) => r && rolloutCard(r, items))}</div>`}
+    ${card("", memberTable(items, 10, pendingReboots))}
     ${meshCard(mesh)}
     ${
       isClustered() &&

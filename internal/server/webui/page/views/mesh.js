@@ -45,9 +45,9 @@ const linkTable = (mesh) =>
     ],
   });
 
-/** @type {(resource: Resource<Mesh>) => Content} nothing unless the mesh is enabled */
+/** @type {(resource: Resource<Mesh>) => Content} nothing while the mesh is loading or disabled */
 export const meshCard = (resource) =>
-  resource.value?.enabled &&
+  (resource.value ? resource.value.enabled : resource.error) &&
   card(
     "Encrypted mesh",
     loaded(resource, (mesh) => html`${mesh.members?.map(remarks)}${linkTable(mesh)}`),

@@ -4,15 +4,17 @@ import { addForward, addPort, deleteForward, forwardWords, isOverlay, portKey, r
 import { isClustered } from "../core/cluster.js";
 import { containerAt } from "../core/containers.js";
 import { incus, qualified } from "../core/format.js";
-import { useResource } from "../core/resource.js";
+import { html } from "../core/html.js";
+import { useOptional, useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
 import { badge, card, lines, link } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
 import { configCard, descriptionColumn, useCatalog, usersCard, usersColumn, wide } from "./catalog.js";
-import { memberLink } from "./cells.js";
+import { containerLink, memberLink } from "./cells.js";
 
+/** @import {Content} from "../core/html.js" */
 /** @import {Forward, NetworkForward} from "../core/types.js" */
 
 /** @param {{segments: string[]}} props */
@@ -53,9 +55,24 @@ function containerText(f, address) {
 /** @type {(f: Forward, address: string) => string} */
 const targetText = (f, address) => (containerText(f, address) ? `${address} (${containerText(f, address)})` : address);
 
+/** @type {(f: Forward, address: string) => Content} */
+function containerCell(f, address) {
+  if (f.dead_targets?.includes(address)) return badge(containerText(f, address), "bad");
+  const url = f.target_instances?.[address];
+  return url && containerLink(containerAt(url), "network");
+}
+
 /** @param {Forward} f */
 const portTexts = (f) =>
   (f.ports ?? []).map((port) => `${portKey(port)} → ${targetText(f, port.target_address)}, port ${port.target_port || port.listen_port}`);
+
+/** @param {Forward} f */
+const portLines = (f) =>
+  lines(
+    portTexts(f).map((text, n) =>
+      f.dead_targets?.includes(f.ports?.[n].target_address ?? "") ? html`<span class="bad">${text}</span>` : text,
+    ),
+  );
 
 /** @param {NetworkForward} forward */
 const portTable = (forward) =>
@@ -69,7 +86,7 @@ const portTable = (forward) =>
       { name: "Port", value: portKey },
       { name: "Target", value: (port) => port.target_address },
       { name: "Target port", value: (port) => port.target_port || port.listen_port },
-      { name: "Container", value: (port) => containerText(forward, port.target_address) },
+      { name: "Container", cell: (port) => containerCell(forward, port.target_address) },
       descriptionColumn,
       { name: "Actions", kind: "actions", cell: (port) => actionButton(removePort(forward, port)) },
     ],
@@ -77,7 +94,7 @@ const portTable = (forward) =>
 
 /** @param {{segments: string[]}} props */
 export function Forwards({ segments }) {
-  const bridges = useResource(sources.networks).value?.filter((network) => network.type === "bridge") ?? [];
+  const bridges = useOptional(useResource(sources.networks))?.filter((network) => network.type === "bridge") ?? [];
   return useCatalog(
     {
       section: "forwards",
@@ -88,7 +105,7 @@ export function Forwards({ segments }) {
       name: (f) => f.listen_address,
       columns: [
         { name: "Network", value: (f) => f.network, cell: (f) => link(pageURL("networks", f.network), f.network) },
-        { name: "Ports", kind: "text", value: (f) => portTexts(f).join(" "), cell: (f) => lines(portTexts(f)) },
+        { name: "Ports", kind: "text", value: (f) => portTexts(f).join(" "), cell: portLines },
         { name: "Default target", value: (f) => targetText(f, f.config.target_address ?? "") },
         isClustered() && {
           name: "Member",

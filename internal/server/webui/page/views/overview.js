@@ -5,7 +5,8 @@ import { isRunning } from "../core/containers.js";
 import { counted } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useInventory } from "../core/inventory.js";
-import { isInProgress, useRollout } from "../core/rollout.js";
+import { useOptional } from "../core/resource.js";
+import { isInProgress, tallyOf, useRollout } from "../core/rollout.js";
 import { pageURL } from "../core/router.js";
 import { card, heading, link, note, notice } from "../widgets/parts.js";
 import { memberTable } from "./member_table.js";
@@ -14,15 +15,14 @@ import { MemberUsage } from "./usage.js";
 
 /** @param {import("../core/types.js").Rollout} r */
 function rolloutNotice(r) {
-  const done = r.members.filter((m) => m.step === "done").length;
   const now = r.waiting ? ` ${r.member || "Last gate"}: ${r.waiting}.` : "";
-  const text = `A rolling ${r.action} is ${r.status}: ${done} of ${counted(r.members.length, "member")} done.${now} `;
+  const text = `A rolling ${r.action} is ${r.status}: ${tallyOf(r)}.${now} `;
   return notice(r.status === "paused" ? "doubt" : "quiet", text, link(pageURL("members"), "Show the rollout"));
 }
 
 export function Overview() {
   const inventory = useInventory();
-  const rollout = useRollout(10).value;
+  const rollout = useOptional(useRollout(10));
   const items = inventory.value;
   const running = items?.filter((item) => isRunning(item.container)).length ?? 0;
   const counts = items && `${counted(items.length, "container")}, ${running.toLocaleString()} running`;

@@ -1,17 +1,18 @@
 // The overview's list of problems, grouped by object, with their remedies.
 
 import { backUp, schedule } from "../actions/backups.js";
-import { move, restart, start, stop, update } from "../actions/containers.js";
+import { move, restart, start, stop } from "../actions/containers.js";
 import { restoreMember } from "../actions/members.js";
 import { acknowledgeChoices, acknowledgement, discardCopy, recoverCopy } from "../actions/problems.js";
 import { needsTakeover, promote, protect, sync, verify } from "../actions/replicas.js";
 import { finishUpgrade, reboot, resumeRollout } from "../actions/rollouts.js";
+import { update } from "../actions/update.js";
 import { findMember, isAdministrator, isClustered } from "../core/cluster.js";
 import { containerPage } from "../core/containers.js";
 import { ago, collator, counted } from "../core/format.js";
 import { html } from "../core/html.js";
 import { subjectKey, useProblems } from "../core/problems.js";
-import { useResource } from "../core/resource.js";
+import { useOptional, useResource } from "../core/resource.js";
 import { pageURL, route, setQuery } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
@@ -24,7 +25,7 @@ import { table } from "../widgets/table.js";
 /** @import {Problem} from "../core/problems.js" */
 /** @import {Repository, Rollout} from "../core/types.js" */
 
-/** @typedef {{repositories: Repository[], rollout?: Rollout | null}} Context what the remedies depend on, apart from their problem */
+/** @typedef {{repositories?: Repository[], rollout?: Rollout | null}} Context what the remedies depend on, apart from their problem */
 
 const levels = {
   bad: { rank: 0, icon: "error", noun: "error" },
@@ -35,7 +36,7 @@ const levels = {
 /** @type {(url: string, text: string) => Content} */
 const linkButton = (url, text) => html`<a class="button" href=${url}>${text}</a>`;
 
-/** @type {(kind: string, item: Item, repositories: Repository[]) => Content} */
+/** @type {(kind: string, item: Item, repositories: Repository[] | undefined) => Content} */
 function containerRemedies(kind, item, repositories) {
   const { container: c, replica } = item;
   const log = linkButton(containerPage(c, "logs"), "Show log");
@@ -48,7 +49,7 @@ function containerRemedies(kind, item, repositories) {
     case "instance_restarted":
       return [log, actionButton(stop([item]))];
     case "update_rolled_back":
-      return [log, actionButton(update(c))];
+      return [log, actionButton(update(item))];
     case "snapshot_failing":
       return linkButton(containerPage(c, "snapshots"), "Show snapshots");
     case "no-replica":
@@ -61,8 +62,8 @@ function containerRemedies(kind, item, repositories) {
     case "replica_differed":
       return replica && actionButton(verify(c, replica));
     case "no-backup":
-      if (repositories.length === 0 && isAdministrator()) return linkButton(pageURL("backups"), "Set up backups");
-      return actionButton(schedule(item, repositories));
+      if (repositories?.length === 0 && isAdministrator()) return linkButton(pageURL("backups"), "Set up backups");
+      return repositories && actionButton(schedule(item, repositories));
     case "backup_failing":
     case "old-backup":
       return actionButton(backUp([item], repositories));
@@ -136,7 +137,7 @@ const counts = (open) =>
 /** @param {{inventory: ReturnType<typeof import("../core/inventory.js").useInventory>, rollout?: Rollout | null}} props */
 export function Problems({ inventory, rollout }) {
   const { problems, checkedAt, ...found } = useProblems(inventory.value ?? [], rollout);
-  const repositories = useResource(sources.repositories).value ?? [];
+  const repositories = useOptional(useResource(sources.repositories));
   const error = inventory.error ?? found.error;
   const isComplete = inventory.isComplete && found.isComplete;
   const open = problems.filter((p) => !p.isAcknowledged);

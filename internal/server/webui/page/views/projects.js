@@ -4,11 +4,10 @@ import { path } from "../core/api.js";
 import { needsAdministrator } from "../core/cluster.js";
 import { isTrue } from "../core/containers.js";
 import { incus } from "../core/format.js";
-import { html } from "../core/html.js";
 import { urlSource, useResource } from "../core/resource.js";
 import * as sources from "../core/sources.js";
 import { h } from "../lib/preact.js";
-import { gauge } from "../widgets/parts.js";
+import { gauge, inline } from "../widgets/parts.js";
 import { descriptionColumn, useCatalog, wide } from "./catalog.js";
 import { keysCard, settingsCard } from "./settings.js";
 
@@ -30,11 +29,12 @@ const projectTarget = (p) => ({
 /** @param {{project: string, resource: string}} props */
 function Quota({ project, resource }) {
   /** @type {Resource<{resources: Record<string, {Limit: number, Usage: number}>}>} */
-  const { value, error } = useResource({ ...urlSource(path`/1.0/projects/${project}/state`, 30), ignoresEvents: true });
-  if (!value) return error && html`<span class="quiet" title=${error.message}>unknown</span>`;
-  const { Limit: limit, Usage: usage } = value.resources[resource];
-  if (limit < 0) return resource === "containers" ? usage : "no limit";
-  return ["memory", "disk"].includes(resource) && limit > 0 ? gauge(usage, limit) : `${usage} of ${limit}`;
+  const state = useResource({ ...urlSource(path`/1.0/projects/${project}/state`, 30), ignoresEvents: true });
+  return inline(state, ({ resources }) => {
+    const { Limit: limit, Usage: usage } = resources[resource];
+    if (limit < 0) return resource === "containers" ? usage : "no limit";
+    return ["memory", "disk"].includes(resource) && limit > 0 ? gauge(usage, limit) : `${usage} of ${limit}`;
+  });
 }
 
 /** @type {(name: string, resource: string) => Column<Project>} */

@@ -1,17 +1,18 @@
 // The progress of a rolling reboot or upgrade.
 
+import { evacuatedFrom, restoreMember } from "../actions/members.js";
 import { cancelRollout, finishUpgrade, pauseRollout, resumeRollout, skipMember } from "../actions/rollouts.js";
 import { findMember } from "../core/cluster.js";
-import { capitalized, date, isTime } from "../core/format.js";
+import { capitalized, counted, date, isTime } from "../core/format.js";
 import { html } from "../core/html.js";
-import { isInProgress } from "../core/rollout.js";
+import { isInProgress, tallyOf } from "../core/rollout.js";
 import { actionButton } from "../widgets/action.js";
 import { badge, facts, notice, preformatted, toolbar } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
 import { memberLink } from "./cells.js";
 
 /** @import {Content} from "../core/html.js" */
-/** @import {Rollout, RolloutHook, RolloutMember} from "../core/types.js" */
+/** @import {Container, Rollout, RolloutHook, RolloutMember} from "../core/types.js" */
 
 /** @type {Record<string, import("../widgets/parts.js").Tone>} by status or step; any other is in doubt */
 const tones = { running: "good", finished: "good", done: "good", refused: "bad", canceled: "quiet", pending: "quiet", skipped: "quiet" };
@@ -56,12 +57,22 @@ function turnTable(r) {
   });
 }
 
+/** @type {(name: string, items: {container: Container}[] | undefined) => Content} offers to bring a member's containers back */
+function absentees(name, items) {
+  const m = findMember(name);
+  const away = evacuatedFrom(name, items);
+  if (!m || away === 0) return null;
+  const text = html`<span>${counted(away, "container")} of ${name} did not return from other members.</span>`;
+  return notice("doubt", toolbar(text, actionButton(restoreMember(m, away))));
+}
+
 /**
- * rolloutCard collapses the turns of a rollout that has ended, because the last one stays visible.
+ * rolloutCard collapses the turns of a rollout that has ended well, because the last one stays visible.
  * @param {Rollout} r
+ * @param {{container: Container}[] | undefined} items
  * @returns {Content}
  */
-export function rolloutCard(r) {
+export function rolloutCard(r, items) {
   const actions = [
     r.status === "running" && pauseRollout(),
     r.status === "paused" && resumeRollout(),
@@ -77,14 +88,16 @@ export function rolloutCard(r) {
     Backup: r.backup,
     Ignores: r.ignore?.join(", "),
   });
-  const done = r.members.filter((m) => m.step === "done").length;
-  const turns = html`<details open=${isInProgress(r)}><summary>${done} of ${r.members.length} done</summary>${turnTable(r)}</details>`;
+  const hasRemarks = r.members.some((m) => m.note || m.step === "skipped");
+  const turns = html`<details open=${isInProgress(r) || hasRemarks}><summary>${tallyOf(r)}</summary>${turnTable(r)}</details>`;
+  const isPartial = r.status === "finished" && r.members.some((m) => m.step === "skipped");
   return html`<section class="card rollout" aria-label="Rollout">
     <header>
-      <h2>Rolling ${r.action}${r.version && ` to ${r.version}`}</h2><span role="status">${stateBadge(r.status)}</span>
+      <h2>Rolling ${r.action}${r.version && ` to ${r.version}`}</h2><span role="status">${stateBadge(isPartial ? "finished with skipped members" : r.status)}</span>
       ${toolbar(actions.map((action) => action && actionButton(action)))}
     </header>
     ${(r.reason || next) && notice("doubt", r.reason && html`<p>${r.reason}</p>`, next)}
+    ${!isInProgress(r) && r.members.map(({ name }) => absentees(name, items))}
     ${summary}
     ${r.members.length > 0 && turns}
   </section>`;

@@ -10,8 +10,9 @@ import { urlSource, useResource } from "../core/resource.js";
 import { pageURL } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { actionButton } from "../widgets/action.js";
-import { badge, card, gauge, link } from "../widgets/parts.js";
+import { badge, card, gauge, inline, link } from "../widgets/parts.js";
 import { table } from "../widgets/table.js";
+import { VolumeBackups } from "./backup_history.js";
 import { configCard, descriptionColumn, useCatalog, usersCard, usersColumn, wide } from "./catalog.js";
 import { memberLink } from "./cells.js";
 import { backupPlanCard, keysCard } from "./settings.js";
@@ -23,8 +24,7 @@ import { backupPlanCard, keysCard } from "./settings.js";
 function Space({ pool, member }) {
   /** @type {Source<{space: {used?: number, total: number}}>} */
   const source = urlSource(path`/1.0/storage-pools/${pool}/resources` + (member ? path`?target=${member}` : ""), 30);
-  const { value, error } = useResource({ ...source, ignoresEvents: true });
-  return error ? error.message : value && gauge(value.space.used ?? 0, value.space.total);
+  return inline(useResource({ ...source, ignoresEvents: true }), ({ space }) => gauge(space.used ?? 0, space.total));
 }
 
 /**
@@ -32,27 +32,38 @@ function Space({ pool, member }) {
  * @param {{pool: string}} props
  */
 function FullestSpace({ pool }) {
-  const measured = useResource(isClustered() ? spaces : null).value?.filter((space) => space.pool === pool) ?? [];
+  const resource = useResource(isClustered() ? spaces : null);
   if (!isClustered()) return html`<${Space} pool=${pool} />`;
-  const [fullest] = measured.toSorted((a, b) => b.used / b.total - a.used / a.total);
-  return fullest && gauge(fullest.used, fullest.total, measured.length > 1 ? `Fullest on ${fullest.member}` : fullest.member);
+  return inline(resource, ({ all, unknown }) => {
+    const measured = all.filter((space) => space.pool === pool);
+    const [fullest] = measured.toSorted((a, b) => b.used / b.total - a.used / a.total);
+    return [
+      fullest && gauge(fullest.used, fullest.total, measured.length > 1 ? `Fullest on ${fullest.member}` : fullest.member),
+      unknown.length > 0 && html`<small class="unknown">Unknown on ${unknown.join(", ")}</small>`,
+    ];
+  });
 }
 
-/** @type {Source<{member: string, pool: string, used: number, total: number}[]>} of the members that respond */
+/** @type {Source<{all: {member: string, pool: string, used: number, total: number}[], unknown: string[]}>} */
 const spaces = {
   key: "spaces",
   seconds: 60,
   ignoresEvents: true,
   async load() {
     const all = [];
-    for (const { server_name: member } of cluster.value.members.filter((m) => !isWitness(m) && !isDown(m))) {
-      const state = await sources
-        .memberState(member)
-        .load(undefined)
-        .catch(() => undefined);
+    const unknown = [];
+    for (const m of cluster.value.members.filter((m) => !isWitness(m))) {
+      const member = m.server_name;
+      const state = isDown(m)
+        ? undefined
+        : await sources
+            .memberState(member)
+            .load(undefined)
+            .catch(() => undefined);
+      if (!state) unknown.push(member);
       all.push(...Object.entries(state?.storage_pools ?? {}).map(([pool, { space }]) => ({ member, pool, used: 0, ...space })));
     }
-    return all.filter((space) => space.total > 0);
+    return { all: all.filter((space) => space.total > 0), unknown };
   },
 };
 
@@ -119,7 +130,12 @@ export const Volumes = ({ segments }) =>
         usersColumn,
         descriptionColumn,
       ],
-      details: (v, projects) => [backupPlanCard(volumeTarget(v), projects), usersCard(v), wide(keysCard(volumeTarget(v)))],
+      details: (v, projects) => [
+        backupPlanCard(volumeTarget(v), projects),
+        usersCard(v),
+        html`<${VolumeBackups} volume=${v} projects=${projects} />`,
+        wide(keysCard(volumeTarget(v))),
+      ],
       showCommand: (v) => volumeTarget(v).command(["show"]),
       create: createVolume,
       buttons: (v) => [actionButton(resizeVolume(v)), actionButton(deleteVolume(v))],

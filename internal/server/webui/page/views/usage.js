@@ -1,11 +1,13 @@
 // The graphs of a container's or a member's resource usage.
 
+import { rootDisk } from "../actions/devices.js";
 import { path } from "../core/api.js";
 import { containerURL } from "../core/containers.js";
 import { bytes, percent } from "../core/format.js";
 import { html } from "../core/html.js";
-import { urlSource, useResource } from "../core/resource.js";
+import { urlSource, useOptional, useResource } from "../core/resource.js";
 import { route, setQuery } from "../core/router.js";
+import { pools } from "../core/sources.js";
 import { useState } from "../lib/hooks.js";
 import { Graph } from "../widgets/graph.js";
 import { loaded, note } from "../widgets/parts.js";
@@ -32,12 +34,12 @@ const recordedPeriods = { hour: "Hour", day: "Day", week: "Week" };
 /** @param {number} count */
 const perSecond = (count) => `${bytes(count)}/s`;
 
-/** @type {(times: number[], seconds: number, metrics: Metrics) => Content} */
-function graphs(times, seconds, m) {
+/** @type {(times: number[], seconds: number, metrics: Metrics, highest: string) => Content} */
+function graphs(times, seconds, m, highest) {
   /** @type {(title: string, series: Record<string, Series | undefined>, format: (value: number) => string, floor: number) => Content} */
   const graph = (title, series, format, floor) =>
     html`<${Graph} key=${title + seconds} names=${Object.keys(series)} data=${[times, ...Object.values(series)]}
-      ...${{ title, seconds, format, floor }} />`;
+      ...${{ title, seconds, format, floor, highest }} />`;
   return html`<div class="graphs">
     ${graph("CPU (100 % is one core)", { Used: m.cpu.map((cpus) => cpus && 100 * cpus) }, percent, 5)}
     ${graph("Memory", { Used: m.memory }, bytes, 2 ** 20)}
@@ -54,7 +56,7 @@ const traffic = (state, counter) =>
 
 /** @param {Usage[]} samples */
 function liveGraphs(samples) {
-  if (!samples.at(-1)?.state.processes) return note(samples.length > 0 ? "The container is not running." : "There is no measurement yet.");
+  if (!samples.at(-1)?.state.processes) return note(samples.length > 0 ? "The container is not running." : "No measurement has arrived.");
   const times = samples.map((sample) => sample.time / 1000);
   /** @param {(sample: Usage, previous: Usage) => number} measure */
   const rates = (measure) =>
@@ -62,24 +64,31 @@ function liveGraphs(samples) {
   /** @param {"bytes_received" | "bytes_sent"} counter */
   const throughput = (counter) =>
     rates((now, before) => Math.max(0, (1000 * (traffic(now.state, counter) - traffic(before.state, counter))) / (now.time - before.time)));
-  return graphs(times, liveSeconds, {
-    cpu: rates((sample) => sample.cpu / 100),
-    memory: samples.map((sample) => sample.state.memory.usage),
-    network_received: throughput("bytes_received"),
-    network_sent: throughput("bytes_sent"),
-  });
+  return graphs(
+    times,
+    liveSeconds,
+    {
+      cpu: rates((sample) => sample.cpu / 100),
+      memory: samples.map((sample) => sample.state.memory.usage),
+      network_received: throughput("bytes_received"),
+      network_sent: throughput("bytes_sent"),
+    },
+    "peak",
+  );
 }
 
-/** @param {{url: string, period: string}} props */
-function Recorded({ url, period }) {
+/** @param {{url: string, period: string, pool?: string}} props pool is that of a container's root disk */
+function Recorded({ url, period, pool }) {
+  const isOnZFS = useOptional(useResource(pool ? pools : null))?.some(({ name, driver }) => name === pool && driver === "zfs");
   /** @type {import("../core/resource.js").Resource<UsageHistory>} */
   const resource = useResource({ ...urlSource(`${url}&period=${period}`, 30), ignoresEvents: true });
   return loaded(resource, (h) => {
     const times = h.memory.map((_, n) => Date.parse(h.start) / 1000 + n * h.step_seconds);
+    const highest = `highest ${h.step_seconds / 60}-minute average`;
     const isEmpty = h.memory.every((value) => value === null);
     return [
-      isEmpty ? note(`No usage was recorded in the last ${period}.`) : graphs(times, times.length * h.step_seconds, h),
-      !isEmpty && url.includes("/instances/") && note("On ZFS, most writes count for the member and not for the container."),
+      isEmpty ? note(`No usage was recorded in the last ${period}.`) : graphs(times, times.length * h.step_seconds, h, highest),
+      !isEmpty && isOnZFS && note("On ZFS, most writes count for the member and not for the container."),
       h.unavailable && note(`Any time on these members is missing, because they are unreachable: ${h.unavailable.join(", ")}.`),
     ];
   });
@@ -102,9 +111,12 @@ function usageSection(periods, initial, show) {
 
 /** @param {{container: Container, samples: Usage[]}} props */
 export function ContainerUsage({ container, samples }) {
+  const pool = rootDisk(container.expanded_devices ?? {})[1]?.pool;
   const [initial] = useState(Date.now() - Date.parse(container.created_at) < youth ? "live" : "day");
   return usageSection({ live: "Live", ...recordedPeriods }, initial, (period) =>
-    period === "live" ? liveGraphs(samples) : html`<${Recorded} url=${containerURL(container, "/history")} period=${period} />`,
+    period === "live"
+      ? liveGraphs(samples)
+      : html`<${Recorded} url=${containerURL(container, "/history")} period=${period} pool=${pool} />`,
   );
 }
 

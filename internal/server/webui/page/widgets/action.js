@@ -25,12 +25,20 @@ import { errorText, notice, preformatted } from "./parts.js";
  * @property {(values: Values) => Content} body what the action does, and its fields
  * @property {(values: Values) => Step[]} steps
  * @property {(values: Values) => boolean} [isReady] whether the action can be confirmed, if it has steps
- * @property {boolean} [independent] the steps may run concurrently, and continue after a failure
+ * @property {boolean} [independent] the steps continue after a failure, and may run concurrently
+ * @property {boolean} [isOrdered] independent steps run one at a time
+ * @property {Record<string, () => Content>} [overrides] the fields that overcome a refusal, by its detail; they appear after that refusal
  * @property {(values: Values) => void} [onSuccess] is skipped if the user has gone to another view meanwhile
  */
 
-/** @type {Store<Action | null>} */
-const opened = new Store(/** @type {Action | null} */ (null));
+/** @typedef {{action: Action, refused?: Task}} Opening */
+
+/** @type {Store<Opening | null>} */
+const opened = new Store(/** @type {Opening | null} */ (null));
+
+/** @type {(action: Action, task: Task | undefined) => string[]} the details of the failures that have an override */
+const overridable = ({ overrides = {} }, task) =>
+  (task?.failures ?? []).map(({ error }) => error.detail).filter((detail) => Object.hasOwn(overrides, detail));
 
 /** @param {Action} action */
 const titleOf = (action) => `${action.verb} ${action.subject}`;
@@ -38,7 +46,14 @@ const titleOf = (action) => `${action.verb} ${action.subject}`;
 /** @type {(action: Action, steps: Step[], values: Values) => Promise<Task>} */
 async function run(action, steps, values) {
   const view = location.pathname;
-  const task = await runTask(titleOf(action), steps, action.independent ?? false);
+  const task = await runTask(titleOf(action), steps, action.independent ?? false, action.isOrdered);
+  if (task.completed.length === 0 && overridable(action, task).length > 0) {
+    task.reconsider = () => {
+      task.dismiss();
+      opened.set({ action, refused: task });
+    };
+    tasks.set(tasks.value);
+  }
   if (task.hasSucceeded() && location.pathname === view) action.onSuccess?.(values);
   return task;
 }
@@ -46,7 +61,7 @@ async function run(action, steps, values) {
 /** @param {Action} action */
 function begin(action) {
   const isRepeated = tasks.value.some((task) => task.isRunning && task.title === titleOf(action)); // a double click
-  if (action.obstacle || !action.isImmediate) opened.set(action);
+  if (action.obstacle || !action.isImmediate) opened.set({ action });
   else if (!isRepeated) run(action, action.steps({}), {});
 }
 
@@ -74,7 +89,7 @@ function Outcome({ task }) {
   const box = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => void box.current?.scrollIntoView({ block: "center" }), [task.isRunning]);
   const progress = [...task.operations.values()].map(progressOf).filter(Boolean).join("; ");
-  const errors = task.failures.map(({ error }) => errorText(error));
+  const errors = task.failures.map(({ step, error }) => [task.total > 1 && html`<strong>${step.subject}</strong>`, errorText(error)]);
   return html`<div ref=${box} class=${task.isRunning ? "progress" : "refusal"}>
     ${task.isRunning ? notice("quiet", `${progress || "In progress"}. It continues if you close this dialog.`) : notice("bad", errors)}
   </div>`;
@@ -82,9 +97,10 @@ function Outcome({ task }) {
 
 /**
  * Dialog stays open after a failure, so that the input can be corrected. The steps that have succeeded are not repeated.
- * @param {{action: Action}} props
+ * @param {{opening: Opening}} props
  */
-function Dialog({ action }) {
+function Dialog({ opening }) {
+  const { action, refused } = opening;
   const dialog = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const { values, attributes } = useFormValues();
   useLayoutEffect(() => {
@@ -97,7 +113,8 @@ function Dialog({ action }) {
     dialog.current?.scrollTo(0, 0);
   }, [action]);
 
-  const [task, setTask] = useState(/** @type {Task | undefined} */ (undefined));
+  const [task, setTask] = useState(refused);
+  const [offered, setOffered] = useState(overridable(action, refused));
   const [done, setDone] = useState(/** @type {string[]} */ ([]));
   useStore(tasks);
   useLayoutEffect(() => {
@@ -106,7 +123,8 @@ function Dialog({ action }) {
   });
 
   const steps = action.obstacle ? [] : action.steps(values).filter((step) => !done.includes(step.command));
-  const isReady = steps.length > 0 && (action.isReady?.(values) ?? true);
+  const commands = [...new Set(steps.filter((step) => !step.obstacle).map((step) => step.command))];
+  const isReady = commands.length > 0 && (action.isReady?.(values) ?? true);
   /** @param {SubmitEvent} event */
   async function submit(event) {
     event.preventDefault();
@@ -114,18 +132,19 @@ function Dialog({ action }) {
     const running = run(action, steps, values);
     setTask(tasks.value.at(-1));
     const ended = await running;
-    const isPartial = action.independent && ended.completed > 0; // the list of tasks says which of the steps have failed
+    const isPartial = action.independent && ended.completed.length > 0; // the list of tasks says which of the steps have failed
     if (ended.failures.length === 0 || isPartial) dialog.current?.close();
     if (!dialog.current?.open) return;
-    setDone([...done, ...steps.slice(0, ended.completed).map((step) => step.command)]);
+    setDone([...done, ...ended.completed.map((step) => step.command)]);
+    setOffered([...new Set([...offered, ...overridable(action, ended)])]);
     if (ended.notes.length === 0) ended.dismiss(); // a completed step may have left a warning
   }
-  const commands = steps.length > 0 && commandBox(steps.map((step) => step.command));
-  const onClose = () => opened.value === action && opened.set(null);
+  const overrides = offered.map((detail) => action.overrides?.[detail]());
+  const onClose = () => opened.value === opening && opened.set(null);
   return html`<dialog ref=${dialog} aria-labelledby="dialog-title" onClose=${onClose}>
     <form ...${attributes} onSubmit=${submit}>
       <h2 id="dialog-title">${titleOf(action)}</h2>
-      ${action.obstacle ? notice("doubt", action.obstacle) : [action.body(values), commands]}
+      ${action.obstacle ? notice("doubt", action.obstacle) : [action.body(values), overrides, commands.length > 0 && commandBox(commands)]}
       ${done.length > 0 && html`<div><small>Already done</small>${preformatted("Completed commands", done.join("\n"))}</div>`}
       ${task && html`<${Outcome} task=${task} />`}
       <footer>
@@ -140,6 +159,6 @@ function Dialog({ action }) {
 addEventListener("popstate", () => opened.set(null));
 
 export function ActionDialog() {
-  const action = useStore(opened);
-  return action && h(Dialog, { action, key: action });
+  const opening = useStore(opened);
+  return opening && h(Dialog, { opening, key: opening });
 }

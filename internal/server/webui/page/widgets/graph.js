@@ -13,6 +13,7 @@ import uPlot from "../lib/uplot.js";
  * @property {(value: number) => string} format
  * @property {number} floor the least value at the top of the graph
  * @property {number} seconds the time that the graph spans
+ * @property {string} highest what the largest value is, such as "peak"
  */
 
 const height = 150;
@@ -94,7 +95,7 @@ export function Graph(graph) {
     const values = (pointed === null ? Array.from(series) : [series[pointed]]).filter((value) => typeof value === "number");
     if (values.length === 0) return none;
     const mean = graph.format(values.reduce((sum, value) => sum + value) / values.length);
-    return pointed === null ? `average ${mean}, peak ${graph.format(Math.max(...values))}` : mean;
+    return pointed === null ? `average ${mean}, ${graph.highest} ${graph.format(Math.max(...values))}` : mean;
   }
   const time = pointed !== null && graph.data[0][pointed];
   return html`<section class="card graph" aria-label=${graph.title}>

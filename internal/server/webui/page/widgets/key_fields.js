@@ -28,8 +28,11 @@ const smallerUnits = { MiB: ["KiB", 1024], GiB: ["MiB", 1024], TiB: ["GiB", 1024
 /** @type {Config} */
 const unitNames = { s: "seconds", m: "minutes", h: "hours", "%": "% of the host" };
 
-/** @type {(usual: string, units: string[]) => Editor} */
-const quantityEditor = (usual, units) => ({
+/** @type {Config} */
+const expiryUnitNames = { S: "seconds", M: "minutes", H: "hours", d: "days", w: "weeks", m: "months", y: "years" };
+
+/** @type {(usual: string, units: string[], names?: Config) => Editor} */
+const quantityEditor = (usual, units, names = unitNames) => ({
   split(value) {
     const match = value.match(/^(\d*)([A-Za-z%]*)$/);
     return match ? { amount: match[1], unit: match[2] || (value ? "B" : usual) } : undefined;
@@ -44,7 +47,7 @@ const quantityEditor = (usual, units) => ({
     <input name="${name}/amount" aria-label=${label} inputmode="decimal" pattern=" *[0-9]+([.][0-9]+)? *" title="A number without its unit"
       autocomplete="off" defaultValue=${amount} placeholder=${placeholder} required=${required} />
     <select name="${name}/unit" aria-label="Unit of ${label}" value=${unit}>
-      ${[...new Set([...units, unit])].map((each) => html`<option key=${each} value=${each}>${unitNames[each] ?? each}</option>`)}
+      ${[...new Set([...units, unit])].map((each) => html`<option key=${each} value=${each}>${names[each] ?? each}</option>`)}
     </select>
   </div>`,
 });
@@ -105,6 +108,7 @@ const editors = {
   size: quantityEditor("GiB", ["MiB", "GiB", "TiB"]),
   memory: quantityEditor("MiB", ["MiB", "GiB", "%"]),
   duration: quantityEditor("m", ["s", "m", "h"]),
+  expiry: quantityEditor("d", ["H", "d", "w", "m", "y"], expiryUnitNames),
   schedule: scheduleEditor,
   retention: retentionEditor,
 };

@@ -3,10 +3,12 @@
 import { cluster } from "../core/cluster.js";
 import { bytes, capitalized, none } from "../core/format.js";
 import { html } from "../core/html.js";
+import { optionalFailures } from "../core/resource.js";
 import { Icon } from "./icons.js";
 
 /** @import {APIError} from "../core/api.js" */
 /** @import {Content} from "../core/html.js" */
+/** @import {Resource} from "../core/resource.js" */
 
 /** @typedef {"good" | "doubt" | "bad" | "quiet"} Tone */
 
@@ -111,13 +113,24 @@ export function gauge(used, total, label = "") {
 /**
  * loaded shows a resource's value, together with the error of its latest load.
  * @template T
- * @param {import("../core/resource.js").Resource<T>} resource
+ * @param {Resource<T>} resource
  * @param {(value: T) => Content} show
  */
 export function loaded({ value, error }, show) {
   const pending = !error && html`<p class="quiet loading">Loading…</p>`;
-  const isInBanner = error?.message === cluster.value.error?.message;
+  const isInBanner = error?.message === cluster.value.error?.message || optionalFailures.value.some((other) => other.error === error);
   const failure =
     error && !isInBanner && html`<div class=${value === undefined ? undefined : "outdates"}>${notice("bad", errorText(error))}</div>`;
   return html`${failure}${value === undefined ? pending : show(value)}`;
+}
+
+/**
+ * inline is loaded for a cell or a fact, which has no room for a notice.
+ * @template T
+ * @param {Resource<T>} resource
+ * @param {(value: T) => Content} show
+ */
+export function inline({ value, error }, show) {
+  if (error) return html`<span class="quiet unknown" title=${error.message}>unknown</span>`;
+  return value === undefined ? html`<span class="quiet loading">…</span>` : show(value);
 }

@@ -4,7 +4,7 @@ import { duration } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useStore } from "../core/store.js";
 import { progressOf, tasks } from "../core/tasks.js";
-import { badge, errorText, preformatted } from "./parts.js";
+import { badge, button, errorText, preformatted } from "./parts.js";
 
 /** @import {Task} from "../core/tasks.js" */
 
@@ -15,31 +15,56 @@ const slowAfter = 2;
 
 /** @param {Task} task */
 function outcome(task) {
-  const count = task.total > 1 ? ` (${task.completed} of ${task.total})` : "";
-  if (task.isRunning) return badge(`${task.isCancelled ? "Cancelling" : "In progress"}${count}`, "doubt");
+  if (task.isRunning) return badge(task.isCancelled ? "Cancelling" : "In progress", "doubt");
   if (task.hasSucceeded()) return badge("Done", "good");
-  return task.isCancelled ? badge(`Cancelled${count}`, "quiet") : badge(`Failed${count}`, "bad");
+  if (task.isCancelled) return badge("Cancelled", "quiet");
+  const hasFailures = task.failures.length > 0;
+  if (task.completed.some((step) => step.subject)) return badge("Partly done", hasFailures ? "bad" : "doubt");
+  return hasFailures ? badge("Failed", "bad") : badge("Skipped", "doubt");
+}
+
+/** @param {Task} task */
+function counts({ completed, skipped, failures, pending, isRunning }) {
+  const all = { done: completed, skipped, failed: failures, [isRunning ? "waiting" : "not begun"]: pending };
+  const texts = Object.entries(all).flatMap(([word, { length }]) => (length > 0 ? [`${length.toLocaleString()} ${word}`] : []));
+  return html` <span class="quiet">${texts.join(", ")}</span>`;
 }
 
 /** @param {Task["failures"][number]} failed */
-const failure = ({ command, error }) => html`<div role="alert"><code>${command}</code><div class="bad">${errorText(error)}</div></div>`;
+const failure = ({ step, error }) =>
+  html`<div role="alert"><code>${step.subject ?? step.command}</code><div class="bad">${errorText(error)}</div></div>`;
+
+/**
+ * results says what has happened to each object, unless all are done.
+ * @param {Task} task
+ */
+function results({ completed, skipped, failures, pending }) {
+  const done = completed.flatMap((step) => step.subject ?? []);
+  const reasons = [...Map.groupBy(skipped, ({ reason }) => reason)];
+  return [
+    failures.map(failure),
+    reasons.map(([reason, all]) => html`<p class="doubt">Skipped ${all.map(({ step }) => step.subject).join(", ")}: ${reason}</p>`),
+    done.length > 0 && html`<p>Done: ${done.join(", ")}</p>`,
+    pending.length > 0 &&
+      html`<p>These commands were not run:</p>${preformatted("Skipped commands", pending.map((step) => step.command).join("\n"))}`,
+  ];
+}
 
 /** @type {(task: Task, remedy: Remedy) => import("../core/html.js").Content} */
 function taskItem(task, remedy) {
   const seconds = task.isRunning ? (Date.now() - task.startedAt) / 1000 : 0;
-  const skipped = task.isRunning ? [] : task.pending.map((step) => step.command);
   return html`<li key=${task}>
     <header>
       <strong>${task.title}</strong>
-      <span role="status">${outcome(task)}</span>
+      <span role="status">${outcome(task)}${task.total > 1 && counts(task)}</span>
       ${seconds > slowAfter && [html`<span class="quiet">${duration(seconds)}</span>`, [...task.operations.values()].map(remedy)]}
       ${task.mayCancel() && html`<button type="button" aria-label="Cancel ${task.title}" onClick=${() => task.cancel()}>Cancel</button>`}
       ${!task.isRunning && html`<button type="button" aria-label="Dismiss ${task.title}" onClick=${() => task.dismiss()}>Dismiss</button>`}
     </header>
     ${[...task.operations.values()].map(progressOf).map((text) => text && html`<p class="quiet">${text}</p>`)}
     ${task.notes.map((text) => html`<p class="doubt">${text}</p>`)}
-    ${task.failures.map(failure)}
-    ${skipped.length > 0 && html`<p>These commands were not run:</p>${preformatted("Skipped commands", skipped.join("\n"))}`}
+    ${task.isRunning ? task.failures.map(failure) : !task.hasSucceeded() && results(task)}
+    ${task.reconsider && button("edit", "Choose how to continue", task.reconsider)}
   </li>`;
 }
 

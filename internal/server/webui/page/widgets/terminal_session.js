@@ -61,10 +61,11 @@ export class TerminalSession {
     const { signal } = this.#controller;
     this.#typeahead = keepsTypeahead ? [] : undefined;
     this.#setState("connecting");
-    const { failure, isLost } = await this.#attach(signal).catch(endingAfter);
+    const { failure, isLost, hasExited } = await this.#attach(signal).catch(endingAfter);
     if (signal.aborted) return;
     this.#controller.abort();
-    this.#setState(isLost && this.screen ? "lost" : "ended", failure);
+    // A shell exits with the code of its last command, which the daemon takes for that of a missing shell.
+    this.#setState(isLost && this.screen ? "lost" : "ended", hasExited && this.isUsed ? "" : failure);
   }
 
   /** @type {(signal: AbortSignal) => Promise<Ending>} */
@@ -135,7 +136,10 @@ export class TerminalSession {
   /** hide discards a terminal that has nothing to lose. */
   hide() {
     this.element.remove();
-    if (this.isUsed && this.state !== "ended") return;
+    if (!this.isUsed || this.state === "ended") this.discard();
+  }
+
+  discard() {
     this.#controller.abort();
     this.screen?.dispose();
     terminals.set(terminals.value.filter((other) => other !== this));

@@ -5,7 +5,7 @@ import { rename } from "../../actions/naming.js";
 import { chooseProfiles } from "../../actions/profiles.js";
 import { addVolume } from "../../actions/volumes.js";
 import { none } from "../../core/format.js";
-import { useResource } from "../../core/resource.js";
+import { useOptional, useResource } from "../../core/resource.js";
 import * as sources from "../../core/sources.js";
 import { actionButton } from "../../widgets/action.js";
 import { card, facts, grid, toolbar } from "../../widgets/parts.js";
@@ -17,7 +17,7 @@ import { devicesCard, keysCard, optionsCard, resourcesCard } from "../settings.j
 export function Configuration({ item }) {
   const c = item.container;
   const target = containerTarget(c);
-  const profiles = useResource(sources.profilesOf(c.project)).value;
+  const profiles = useOptional(useResource(sources.profilesOf(c.project)));
   const general = card(
     "General",
     facts({ Name: c.name, Description: c.description || none, Profiles: c.profiles.join(", ") || none }),

@@ -5,7 +5,7 @@ import { needsMember } from "../../core/cluster.js";
 import { containerURL, isRunning } from "../../core/containers.js";
 import { counted, incus } from "../../core/format.js";
 import { html } from "../../core/html.js";
-import { urlSource, useResource } from "../../core/resource.js";
+import { urlSource, useOptional, useResource } from "../../core/resource.js";
 import { route } from "../../core/router.js";
 import { attach, endingAfter } from "../../core/streams.js";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "../../lib/hooks.js";
@@ -114,10 +114,11 @@ export function Logs({ item: { container: c }, samples }) {
   const obstacle = needsMember(c.location);
   /** @type {Resource<string[]>} */
   const urls = useResource(obstacle ? null : urlSource(containerURL(c, "/logs"), 30));
+  const logs = useOptional(urls) ?? [];
   const [downloadError, setDownloadError] = useState(/** @type {import("../../core/api.js").APIError | null} */ (null));
   if (obstacle) return notice("doubt", obstacle);
 
-  const files = (urls.value ?? []).map((url) => decodeURIComponent(new URL(url, location.origin).pathname.split("/").at(-1) ?? ""));
+  const files = logs.map((url) => decodeURIComponent(new URL(url, location.origin).pathname.split("/").at(-1) ?? ""));
   const file = route.value.query.get("file");
   const consoleURL = containerURL(c, "/console");
   const run = samples.at(-1)?.state.started_at;

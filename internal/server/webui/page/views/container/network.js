@@ -5,13 +5,13 @@ import { containerTarget } from "../../actions/configuration.js";
 import { removeDevice } from "../../actions/devices.js";
 import { isOverlay, isPublishing, ownsNetworks, portKey, publish, removeDefaultTarget, removePort } from "../../actions/ports.js";
 import { isClustered } from "../../core/cluster.js";
-import { addresses, isRunning } from "../../core/containers.js";
+import { addresses, containerAt, containerKey, isRunning } from "../../core/containers.js";
 import { none } from "../../core/format.js";
-import { useResource } from "../../core/resource.js";
+import { joined, useResource } from "../../core/resource.js";
 import { pageURL } from "../../core/router.js";
 import * as sources from "../../core/sources.js";
 import { actionButton } from "../../widgets/action.js";
-import { badge, card, facts, lines, link, loaded, note, toolbar } from "../../widgets/parts.js";
+import { badge, card, facts, inline, lines, link, loaded, note, toolbar } from "../../widgets/parts.js";
 import { table } from "../../widgets/table.js";
 import { ruleTable } from "../acls.js";
 import { forwardSegments } from "../networks.js";
@@ -24,6 +24,12 @@ import { forwardSegments } from "../networks.js";
 
 /** @typedef {{from: string, to: string, means: Content, removal: Action}} Publication */
 
+/** @type {(f: NetworkForward, address: string, c: Container) => boolean} also while the container is stopped */
+function leadsTo(f, address, c) {
+  const url = f.target_instances?.[address];
+  return url !== undefined && containerKey(containerAt(url)) === containerKey(c);
+}
+
 /** @type {(item: Item, nics: NIC[], forwards: NetworkForward[]) => Publication[]} */
 function forwarded({ container: c, usage }, nics, forwards) {
   const assigned = nics.flatMap(({ device }) => ["ipv4.address", "ipv6.address"].map((option) => device[option]?.split("/")[0]));
@@ -33,9 +39,11 @@ function forwarded({ container: c, usage }, nics, forwards) {
     nics.some(({ network }) => network.name === f.network && (isOverlay(network) || !isClustered() || f.location === c.location));
   return forwards.filter(reaches).flatMap((f) => {
     const means = link(pageURL("forwards", ...forwardSegments(f)), "Forward");
-    const ports = (f.ports ?? []).filter((port) => own.has(port.target_address));
+    /** @param {string} address */
+    const isOwn = (address) => own.has(address) || leadsTo(f, address, c);
+    const ports = (f.ports ?? []).filter((port) => isOwn(port.target_address));
     const to = f.ports?.length ? "all other ports" : "all ports";
-    const rest = own.has(f.config.target_address) ? [{ from: f.listen_address, to, means, removal: removeDefaultTarget(f) }] : [];
+    const rest = isOwn(f.config.target_address) ? [{ from: f.listen_address, to, means, removal: removeDefaultTarget(f) }] : [];
     return [
       ...ports.map((port) => ({
         from: `${f.listen_address}, port ${portKey(port)}`,
@@ -66,24 +74,34 @@ const nicsOf = (c, networks) =>
     return network ? [{ name, device, network }] : [];
   });
 
+/** @type {(nics: NIC[], projects: Project[]) => boolean} */
+const hidesForwards = (nics, projects) => nics.length > 0 && !ownsNetworks(projects);
+
+const hiddenForwards = "Only administrators see whether a forward leads to the container.";
+
 /**
  * PublishedAddresses lists the addresses at which forwards and proxy devices lead to a container.
  * @param {{item: Item}} props
  */
 export function PublishedAddresses({ item }) {
-  const nics = nicsOf(item.container, useResource(sources.networks).value ?? []);
-  const forwards = useResource(nics.length > 0 ? sources.forwards : null).value ?? [];
-  return lines([...forwarded(item, nics, forwards), ...proxied(item.container)].map(({ from }) => from)) || none;
+  const networks = useResource(sources.networks);
+  const nics = nicsOf(item.container, networks.value ?? []);
+  const forwards = useResource(nics.length > 0 ? sources.forwards : null);
+  const resource = joined({ networks, projects: useResource(sources.projects), forwards: nics.length > 0 ? forwards : { value: [] } });
+  return inline(resource, ({ forwards, projects }) => {
+    const known = lines([...forwarded(item, nics, forwards), ...proxied(item.container)].map(({ from }) => from));
+    return known || (hidesForwards(nics, projects) ? hiddenForwards : none);
+  });
 }
 
-/** @param {Publication[]} rows */
-const publicationTable = (rows) =>
+/** @type {(rows: Publication[], isComplete: boolean) => Content} */
+const publicationTable = (rows, isComplete) =>
   table({
     id: "ports",
     label: "Published ports",
     rows,
     key: (row) => row.from,
-    empty: "No port is published.",
+    empty: isComplete ? "No port is published." : "No proxy device publishes a port.",
     columns: [
       { name: "Public address", value: (row) => row.from },
       { name: "Port in the container", value: (row) => row.to },
@@ -123,18 +141,20 @@ function firewallCard(c, nic, acls, projects) {
 /** @param {{item: Item}} props */
 export function NetworkTab({ item }) {
   const c = item.container;
-  const projects = useResource(sources.projects).value ?? [];
   const forwards = useResource(sources.forwards);
   const acls = useResource(sources.acls);
-  return loaded(useResource(sources.networks), (networks) => {
+  return loaded(joined({ networks: useResource(sources.networks), projects: useResource(sources.projects) }), ({ networks, projects }) => {
     const nics = nicsOf(c, networks);
+    const isHidden = hidesForwards(nics, projects);
     return [
       card(
         "Published ports",
         toolbar(actionButton(publish(item, nics[0]?.network, projects), { text: "Publish a port", isPrimary: true })),
-        loaded(forwards, (all) => publicationTable([...forwarded(item, nics, all), ...proxied(c)])),
-        nics.length > 0 && !ownsNetworks(projects) && note("Forwards are visible only to administrators."),
-        nics.length > 0 && !isRunning(c) && note("Forwards to a dynamic address are listed only while the container runs."),
+        loaded(forwards, (all) => publicationTable([...forwarded(item, nics, all), ...proxied(c)], !isHidden)),
+        isHidden && note(hiddenForwards),
+        nics.some((nic) => !isOverlay(nic.network)) &&
+          !isRunning(c) &&
+          note("Forwards to a dynamic address are listed only while the container runs."),
       ),
       loaded(acls, (all) => nics.map((nic) => firewallCard(c, nic, all, projects))),
       nics.length === 0 && card("Firewall", note("Firewall rules need an interface on a managed bridge or an overlay.")),

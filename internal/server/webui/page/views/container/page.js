@@ -1,14 +1,15 @@
 // One container: its actions and its tabs.
 
-import { move, remove, restart, start, stop, update } from "../../actions/containers.js";
+import { move, remove, restart, start, stop } from "../../actions/containers.js";
 import { clone } from "../../actions/naming.js";
+import { update } from "../../actions/update.js";
 import { path } from "../../core/api.js";
 import { needsMember } from "../../core/cluster.js";
 import { asksForReplica, containerKey, containerPage, containerURL, isApplication } from "../../core/containers.js";
-import { incus, qualified } from "../../core/format.js";
+import { qualified } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { isOfContainer } from "../../core/inventory.js";
-import { urlSource, useResource } from "../../core/resource.js";
+import { optionalSource, urlSource, useOptional, useResource } from "../../core/resource.js";
 import { navigate, pageURL } from "../../core/router.js";
 import * as sources from "../../core/sources.js";
 import { useShutdowns } from "../../core/tasks.js";
@@ -51,16 +52,19 @@ const backupStatuses = (c) => urlSource(path`/1.0/backup-status?project=${c.proj
 function useItem(identity) {
   /** @type {Resource<Container>} */
   const { value: container, error } = useResource(urlSource(containerURL(identity), 3));
-  /** @type {Resource<Replica>} */
-  const replica = useResource(
-    container && asksForReplica(container.expanded_config) ? urlSource(containerURL(identity, "/replica"), 2) : null,
-  );
-  const backup = useResource(backupStatuses(identity)).value?.find((status) => isOfContainer(status) && status.name === identity.name);
-  const project = useResource(sources.projects).value?.find((candidate) => candidate.name === identity.project);
+  const hasReplica = container && asksForReplica(container.expanded_config);
+  /** @type {Resource<Replica | null>} */
+  const replica = useResource(hasReplica ? optionalSource(containerURL(identity, "/replica"), 2) : null);
+  const statuses = useResource(container ? backupStatuses(identity) : null);
+  const backup = useOptional(statuses)?.find((status) => isOfContainer(status) && status.name === identity.name);
+  const project = useOptional(useResource(sources.projects))?.find((candidate) => candidate.name === identity.project);
   const samples = useSamples(container && !needsMember(container.location) ? identity : null);
   const shutdown = useShutdowns().get(containerKey(identity));
   const usage = samples.at(-1)?.state.status === container?.status ? samples.at(-1) : undefined;
-  return { value: container && { container, usage, replica: replica.value, backup, project, shutdown }, error, samples };
+  const origins = { replica: hasReplica ? replica : { value: null }, backup: statuses };
+  const known = useOptional(replica) ?? undefined;
+  const value = container && { container, origins, usage, replica: known, backup, project, shutdown };
+  return { value, error, samples };
 }
 
 /** @param {Item} item */
@@ -72,7 +76,7 @@ function actions(item) {
     restart([item]),
     move([item]),
     clone(item),
-    isApplication(item.container) && update(item.container),
+    isApplication(item.container) && update(item),
     deletion,
   ];
   return toolbar(all.map((action) => action && actionButton(action)));
@@ -83,7 +87,7 @@ export function ContainerPage({ segments: [project, name = "", current = ""] }) 
   const resource = useItem({ project, name });
   const tab = tabs.get(current);
   if (!tab || !name || [403, 404].includes(resource.error?.status ?? 0)) {
-    const restore = html`<p>If it is lost and has a backup, <code>${incus(project, "backup", "restore", name)}</code> brings it back.</p>`;
+    const restore = html`<p>If it is lost and has a backup, restore it under ${link(pageURL("backups"), "Backups")}.</p>`;
     return [notFound("container", pageURL("containers"), "containers"), resource.error?.status === 404 && restore];
   }
 

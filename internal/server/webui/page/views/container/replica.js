@@ -1,14 +1,15 @@
 // A container's replica and automatic failover.
 
+import { discardCopy, recoverCopy } from "../../actions/problems.js";
 import { needsTakeover, promote, protect, switchOver, sync, unprotect, verify } from "../../actions/replicas.js";
 import { path } from "../../core/api.js";
 import { setting } from "../../core/containers.js";
-import { ago, date, incus } from "../../core/format.js";
+import { ago, date } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { keptData } from "../../core/problems.js";
-import { urlSource, useResource } from "../../core/resource.js";
+import { urlSource, useOptional, useResource } from "../../core/resource.js";
 import { actionButton } from "../../widgets/action.js";
-import { badge, card, facts, note, notice, toolbar } from "../../widgets/parts.js";
+import { badge, card, facts, loaded, note, notice, toolbar } from "../../widgets/parts.js";
 import { memberLink, replicaAge } from "../cells.js";
 
 /** @import {Item} from "../../core/inventory.js" */
@@ -16,9 +17,8 @@ import { memberLink, replicaAge } from "../cells.js";
 
 /** @param {DivergedCopy} copy */
 function divergence(copy) {
-  const recover = incus(copy.project, "replica", "diverged", "recover", copy.id, "NEW-NAME");
-  const remedy = copy.available ? html`To look at the files: <code>${recover}</code>` : "They are available when that member returns.";
-  return notice("doubt", html`${copy.location} keeps ${keptData(copy)}. ${remedy}`);
+  const actions = [recoverCopy(copy), discardCopy(copy)].map((action) => actionButton(action));
+  return notice("doubt", toolbar(html`<span>${copy.location} keeps ${keptData(copy)}.</span>`, actions));
 }
 
 /** @param {{item: Item}} props */
@@ -26,7 +26,8 @@ export function ReplicaTab({ item }) {
   const { project, name } = item.container;
   /** @type {import("../../core/resource.js").Resource<DivergedCopy[]>} */
   const copies = useResource(urlSource(path`/1.0/diverged-copies?recursion=1&project=${project}`, 10));
-  return [copies.value?.filter((copy) => copy.instance === name && !copy.instance_gone).map(divergence), replicaCard(item)];
+  const own = useOptional(copies)?.filter((copy) => copy.instance === name && !copy.instance_gone);
+  return [own?.map(divergence), loaded(item.origins.replica, () => replicaCard(item))];
 }
 
 /** @param {Item} item */

@@ -1,5 +1,6 @@
 // A container's graphs and its most important facts.
 
+import { addVolume } from "../../actions/volumes.js";
 import { get, getText } from "../../core/api.js";
 import {
   addresses,
@@ -14,9 +15,10 @@ import {
 import { ago, bytes, counted, date } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { concerns, crashCode } from "../../core/inventory.js";
-import { useResource } from "../../core/resource.js";
+import { useOptional, useResource } from "../../core/resource.js";
 import { usageOf } from "../../core/sources.js";
-import { badge, card, facts, grid, lines, link, loaded, notice, preformatted } from "../../widgets/parts.js";
+import { actionButton } from "../../widgets/action.js";
+import { badge, card, facts, grid, inline, lines, link, loaded, notice, preformatted, toolbar } from "../../widgets/parts.js";
 import { memberLink, protectionOf } from "../cells.js";
 import { killButton } from "../operations.js";
 import { ContainerUsage, liveSeconds } from "../usage.js";
@@ -46,7 +48,7 @@ const sampleSource = (c) => ({
  * useSamples returns the states of a container since its page was opened, for the last minutes.
  * @param {Identity | null} c
  */
-export const useSamples = (c) => useResource(c && sampleSource(c)).value ?? [];
+export const useSamples = (c) => useOptional(useResource(c && sampleSource(c))) ?? [];
 
 /** @param {{container: Container}} props */
 function Crash({ container: c }) {
@@ -101,7 +103,7 @@ function stateFacts(item) {
 
 /** @param {Item} item */
 function recordFacts(item) {
-  const { container: c, replica, backup } = item;
+  const { container: c, replica, backup, origins } = item;
   const backupText = concerns["no-backup"].problem(item) || (backup?.excluded ? "excluded" : ago(backup?.last_backup_at));
   return facts({
     Description: c.description,
@@ -109,20 +111,20 @@ function recordFacts(item) {
     Image: c.config["image.description"] ?? c.config["volatile.base_image"]?.slice(0, 12),
     Profiles: c.profiles.join(", "),
     Created: date(c.created_at),
-    Replica: link(containerPage(c, "replica"), replica ? `${protectionOf(replica)}, on ${replica.holder || "no member"}` : "none"),
-    Backup: backup && link(containerPage(c, "backups"), backupText),
+    Replica: inline(origins.replica, () =>
+      link(containerPage(c, "replica"), replica ? `${protectionOf(replica)}, on ${replica.holder || "no member"}` : "none"),
+    ),
+    Backup: inline(origins.backup, () => backup && link(containerPage(c, "backups"), backupText)),
   });
 }
 
 /** @param {{item: Item, samples: Usage[]}} props */
 export function Summary({ item, samples }) {
   const exposed = exposedVolumes(item.container).join(", ");
-  const warning =
-    `The image keeps data in ${exposed}, which is on the root disk: a rebuild erases it. ` +
-    "Stop the container, and attach a volume there.";
+  const warning = html`<span>The image keeps data in ${exposed}, which is on the root disk: a rebuild erases it.</span>`;
   const shutdown = isRunning(item.container) && item.shutdown;
   return html`
-    ${exposed && notice("doubt", warning)}
+    ${exposed && notice("doubt", toolbar(warning, actionButton(addVolume(item), { text: "Add a volume" })))}
     ${crashCode(item.container) && html`<${Crash} container=${item.container} />`}
     ${shutdown && notice("doubt", `The shutdown began ${ago(shutdown.created_at)}. `, killButton(shutdown))}
     ${grid(card("State", stateFacts(item)), card("Container", recordFacts(item)))}
