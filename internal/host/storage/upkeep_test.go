@@ -136,13 +136,16 @@ func TestConformanceZFSConcurrentDeletionsKeepEachOthersPromotions(t *testing.T)
 		run := d.run
 		d.run = func(ctx context.Context, name string, args ...string) (string, error) {
 			// Both deletions list the clones first. Then the restored volume is promoted, and then the deleted snapshot.
-			delay := map[string]time.Duration{"promote": 100, "destroy": 300}[args[0]]
-			if args[0] == "promote" && strings.HasSuffix(args[1], deletedSuffix) {
-				delay *= 2
-			}
-			time.Sleep(delay * time.Millisecond)
-			if args[0] == "rename" {
-				defer time.Sleep(50 * time.Millisecond)
+			const step = 100 * time.Millisecond
+			switch {
+			case args[0] == "rename":
+				defer time.Sleep(step)
+			case args[0] == "promote" && !strings.HasSuffix(args[1], deletedSuffix):
+				time.Sleep(step)
+			case args[0] == "promote":
+				time.Sleep(2 * step)
+			case args[0] == "destroy" && args[1] == "-r":
+				time.Sleep(3 * step)
 			}
 			return run(ctx, name, args...)
 		}
