@@ -28,6 +28,7 @@ const (
 	RepositoryFailed  Reason = "repository_failed"
 	OutcomeUnknown    Reason = "outcome_unknown"
 	Timeout           Reason = "timeout"
+	OperationCanceled Reason = "canceled"
 	StoreDamaged      Reason = "store_damaged"
 	StoreTooNew       Reason = "store_too_new"
 	DiskFull          Reason = "disk_full"
@@ -108,6 +109,7 @@ var reasons = map[Reason]reasonInfo{
 	RepositoryFailed:  {http.StatusBadGateway, "The backup repository has failed", "an administrator finds the cause with incus backup repo show NAME"},
 	OutcomeUnknown:    {http.StatusGatewayTimeout, "Outcome unknown", "check whether the change was applied before you retry"},
 	Timeout:           {http.StatusGatewayTimeout, "Timed out", "try again; if the problem persists, check incus cluster list for offline members"},
+	OperationCanceled: {http.StatusConflict, "The operation was canceled", "repeat the request to complete it"},
 	StoreDamaged:      {http.StatusInternalServerError, "The replicated store is damaged", "stop incusd and move its INCUS_DIR aside; keep it, because it may contain volumes. If other members remain, start incusd and rejoin with a token from: incus cluster replace NAME. Do not restore an older copy of its files, which lacks votes and committed changes. If no member remains: incus admin cluster restore"},
 	StoreTooNew:       {http.StatusInternalServerError, "The replicated store was written by a newer version", "install the version that the message names, or a later one; for a downgrade, see docs/how-to/upgrade.md"},
 	DiskFull:          {http.StatusInsufficientStorage, "No space left on the disk of the store", "free space on the disk that holds the state directory, then try again"},

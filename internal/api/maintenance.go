@@ -176,17 +176,12 @@ func (s *Server) evacuate(ctx context.Context, req evacuation.Request) (notes []
 	}
 	notes, err = s.cfg.Evacuation.EvacuateAndStop(ctx, req, states)
 	if errors.Is(err, context.Canceled) {
-		return nil, canceledError{api.Errorf(api.Conflict, "The evacuation was canceled; containers may still be shutting down").
+		return nil, operations.Canceled(api.Errorf(api.OperationCanceled, "The evacuation was canceled; containers may still be shutting down").
 			WithHint("they start again when they exit, if the member is in service; see incus cluster list, " +
-				"and repeat the evacuation to complete it")}
+				"and repeat the evacuation to complete it"))
 	}
 	return notes, err
 }
-
-// A canceledError ends an operation as canceled, with a message that says what is left.
-type canceledError struct{ error }
-
-func (e canceledError) Unwrap() []error { return []error{e.error, context.Canceled} }
 
 // restore takes a member back into service, and waits for the starts of its containers. It fails if one of them has failed.
 func (s *Server) restore(ctx context.Context, req evacuation.Request) (notes []string, err error) {

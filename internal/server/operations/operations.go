@@ -165,10 +165,7 @@ func (r *Registry) start(op *Op, run func(ctx context.Context, op *Op) error) (*
 	go func() {
 		defer r.running.Done()
 		defer cancel()
-		err := run(ctx, op)
-		if cause := context.Cause(ctx); errors.Is(err, context.Canceled) && cause != ctx.Err() { // Interrupt has ended it
-			err = cause
-		}
+		err := op.explainCancellation(ctx, run(ctx, op))
 		untrack()
 		r.countEnded(op)
 		op.finish(err)

@@ -147,7 +147,9 @@ func TestCancel(t *testing.T) {
 		if err := op.Cancel(); err != nil {
 			t.Fatal(err)
 		}
-		<-op.Done()
+		if err := op.Wait(t.Context()); !errors.Is(err, api.OperationCanceled) || op.API().Err != "The operation was canceled" {
+			t.Errorf("the result is %v", err)
+		}
 		if err := op.Cancel(); err == nil || err.Error() != "Only running operations can be cancelled" {
 			t.Errorf("second time: %v", err)
 		}
@@ -164,6 +166,9 @@ func TestCancel(t *testing.T) {
 		expired, cancel := context.WithCancel(t.Context())
 		cancel()
 		_ = r.Shutdown(expired)
+		if err := op.Wait(t.Context()); !errors.Is(err, api.OutcomeUnknown) || op.API().StatusCode != api.Failure {
+			t.Errorf("after the shutdown, the result is %v", err)
+		}
 	})
 }
 

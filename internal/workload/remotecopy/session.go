@@ -17,6 +17,7 @@ import (
 	"incusd/api"
 	"incusd/internal/base/allowance"
 	"incusd/internal/base/wait"
+	"incusd/internal/server/operations"
 	"incusd/internal/shared/bounded"
 )
 
@@ -110,15 +111,10 @@ func (t Task) Run(ctx context.Context, link Link, progress func(string)) error {
 // causeOr returns the reason why ctx has ended, or else err.
 func causeOr(ctx context.Context, err error) error {
 	if err = cmp.Or(context.Cause(ctx), err); errors.Is(err, context.Canceled) {
-		return cancelledError{api.Errorf(api.Unavailable, "The operation was cancelled").WithHint("repeat the command")}
+		return operations.Canceled(api.Errorf(api.Unavailable, "The operation was cancelled").WithHint("repeat the command"))
 	}
 	return err
 }
-
-// A cancelledError is context.Canceled with a message for users.
-type cancelledError struct{ error }
-
-func (e cancelledError) Unwrap() []error { return []error{e.error, context.Canceled} }
 
 // A session is a connection to the other server.
 type session struct {
