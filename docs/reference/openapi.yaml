@@ -9212,7 +9212,7 @@ components:
           type: string
           enum: [async]
     AuditEntry:
-      description: An AuditEntry records who requested a change, and its result. It holds names, never values.
+      description: An AuditEntry records who requested a change, and its result. It holds no secret, and no value that the request sets.
       type: object
       required: [id, number, time, user, protocol, member, action, object, result]
       properties:
@@ -9221,13 +9221,27 @@ components:
           type: string
         address:
           type: string
+        deleted:
+          type: boolean
         detail:
-          description: '`detail` is the new name, the program that was run, the file that was written, or the name on a certificate.'
+          description: '`detail` is the new name, the program that was run, the file that was written, the name on a certificate, or the cause.'
+          type: string
+        executor:
+          description: '`executor` is the `id` of the member that does the work, while the result is started.'
           type: string
         fingerprint:
           type: string
+        former:
+          description: '`former` has the values of the keys before the change; an empty one was unset. It omits secrets, and values for which the entry has no room.'
+          type: object
+          nullable: true
+          additionalProperties:
+            type: string
         id:
           description: '`id` identifies the request. `number` orders the entries, from 1. When the result of a request changes, its entry gets a new `number` and `time`.'
+          type: string
+        instance_id:
+          description: '`instance_id` identifies the instance that the object is or belongs to, under all its names.'
           type: string
         keys:
           description: '`keys` are the configuration keys, devices (devices.NAME) and properties that the request changes. `more_keys` counts those that were truncated.'
@@ -9235,6 +9249,11 @@ components:
           nullable: true
           items:
             type: string
+        latest_object:
+          description: '`latest_object` and `latest_project` are set if the object has since been renamed, or moved to another project. `deleted` is true if it has been deleted. The server derives all three for each response.'
+          type: string
+        latest_project:
+          type: string
         member:
           description: '`member` is the server that received the request. `target` is the member that the request names, if any.'
           type: string
@@ -9260,6 +9279,10 @@ components:
         result:
           description: '`result` is the outcome of the request. `reason` is the reason code of an error; its message may contain values, and is not recorded.'
           type: string
+        started_at:
+          description: '`started_at` is when the request began. It is absent if the entry records only a moment, or an older release wrote it.'
+          type: string
+          format: date-time
         target:
           type: string
         time:

@@ -3,10 +3,13 @@ package api
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"incusd/api"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/audit"
+	"incusd/internal/state"
 )
 
 // auditWait is how long a caller who follows the audit log waits for news, before it gets an empty answer.
@@ -22,7 +25,8 @@ func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (
 	if route.Method == http.MethodGet && c.caller.kind&trusted == 0 {
 		return answer() // downloads of public images must not be able to flood the log
 	}
-	record := s.cfg.Audit.Begin(s.auditEntry(view, route, c))
+	entry := s.auditEntry(view, route, c)
+	record := s.cfg.Audit.Begin(entry)
 	c.caller.record = record
 	if route.Scope == provisioning || route.Scope == streaming {
 		record.HasSteps()
@@ -39,7 +43,7 @@ func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (
 			serve(w, r)
 		}
 	case rep.operation != nil:
-		s.recordOperation(c, rep.operation.ID)
+		s.recordOperation(record, entry, rep.operation.ID)
 	default:
 		record.End("")
 	}
@@ -47,12 +51,15 @@ func (s *Server) recorded(route *Route, c *call, answer func() (reply, error)) (
 }
 
 // recordOperation lets the record of a call end with its operation.
-func (s *Server) recordOperation(c *call, id string) {
-	record := c.caller.record
+func (s *Server) recordOperation(record *audit.Request, entry api.AuditEntry, id string) {
 	op, runs := s.cfg.Operations.Get(id)
 	if !runs { // it is a token
 		record.End("")
 		return
+	}
+	if created := op.API().Resources["instances"]; entry.Action == "create" && entry.Object == "instances" && len(created) > 0 {
+		object, _, _ := strings.Cut(strings.TrimPrefix(created[0], "/1.0/"), "?") // the server has chosen the name
+		record.SetObject(object)
 	}
 	op.AtEnd(func(err error) {
 		if fingerprint, ok := op.API().Metadata["fingerprint"].(string); ok {
@@ -61,6 +68,19 @@ func (s *Server) recordOperation(c *call, id string) {
 		record.End(reasonOf(err))
 	})
 	record.Started()
+}
+
+// setRecordedState is setState for one instance of a request for all. The instance gets an entry of its own, which its commands carry.
+func (s *Server) setRecordedState(ctx context.Context, c *call, view *raftstore.View, i *state.Instance, put api.InstanceStatePut) error {
+	e := s.author(view, &c.caller)
+	e.Action, e.Detail = put.Action, stateDetail(put)
+	e.Object, e.Project, e.InstanceID = "instances/"+i.Name, i.Project, i.ID
+	part := c.caller
+	part.record = s.cfg.Audit.Begin(e)
+	part.record.Started()
+	err := s.setState(ctx, view, i, put, part.requestor())
+	part.record.End(reasonOf(err))
+	return err
 }
 
 // reasonOf returns the reason code of an error; "" for nil.
@@ -98,10 +118,8 @@ func auditLog(c *call, view *raftstore.View, after uint64) (api.AuditLog, error)
 	if view.Stale != nil { // the caller may have seen more on another member
 		log.Last = max(log.Last, after)
 	}
-	rows, err := filtered(c, view.AuditAfter(after), func(e *api.AuditEntry) api.AuditEntry { return *e })
-	for _, e := range rows {
-		log.Entries = append(log.Entries, *e)
-	}
+	rows, err := filtered(c, audit.Trace(view.View, after), func(e api.AuditEntry) api.AuditEntry { return e })
+	log.Entries = append(log.Entries, rows...)
 	return log, err
 }
 

@@ -60,7 +60,6 @@ var actions = map[string]string{
 	"GET " + pathOffsiteBackup + "/content":             "read-file",
 	"POST /internal/cluster/offsite-backup":             "read-backup",
 	"POST " + pathRollout:                               "start",
-	"POST " + pathRollout + "/plan":                     "plan",
 	"POST " + pathRollout + "/state":                    "change-state",
 	"POST " + pathRollout + "/packages":                 "upload",
 	"POST /1.0/webhooks/{name}/test":                    "test",
@@ -91,12 +90,12 @@ var rolloutVerbs = []string{
 func (rt *Route) String() string { return rt.Method + " " + rt.Path }
 
 // audited reports whether calls of the route are recorded: all changes and reads of tenant data, but not
-// requests between members.
+// requests between members, and no plans, which change nothing.
 func (rt *Route) audited() bool {
 	if rt.Method == http.MethodGet {
 		return actions[rt.String()] != ""
 	}
-	return rt.Who != Member && !strings.HasPrefix(rt.Path, "/internal/cluster/join/")
+	return rt.Who != Member && rt.Path != pathRollout+"/plan" && !strings.HasPrefix(rt.Path, "/internal/cluster/join/")
 }
 
 // An outline is all that the audit log reads of a body.
@@ -112,9 +111,7 @@ type outline struct {
 	Enabled    bool              `json:"enabled"`
 	Token      bool              `json:"token"`
 	// State is what a change of all instances has.
-	State struct {
-		Action string `json:"action"`
-	} `json:"state"`
+	State api.InstanceStatePut `json:"state"`
 	// With one of these a server joins a cluster.
 	ClusterAddress unread `json:"cluster_address"`
 	ClusterToken   unread `json:"cluster_token"`
@@ -144,7 +141,7 @@ func (o *outline) keys() []string {
 	return keys
 }
 
-// auditEntry describes a call. The handler of a PUT adds the keys, since its body also has those that stay.
+// auditEntry describes a call. The handler of a change sets the keys, since the body may also have those that stay.
 func (s *Server) auditEntry(view *raftstore.View, route *Route, c *call) api.AuditEntry {
 	e, body := s.author(view, &c.caller), outlineOf(c)
 	object := strings.TrimPrefix(strings.TrimPrefix(c.URL.Path, "/1.0"), "/internal")
@@ -208,8 +205,12 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			e.Action, e.Object = "export", strings.TrimSuffix(strings.TrimPrefix(c.URL.Path, "/1.0/"), "/backups")
 		}
 	case "/1.0/instances", "/1.0/instances/{name}/state", "/1.0/cluster/members/{name}/state":
-		if action := cmp.Or(body.Action, body.State.Action); e.Action != "create" && slices.Contains(stateVerbs, action) {
-			e.Action = action
+		put := body.State
+		if !route.isList() {
+			put = peekBody[api.InstanceStatePut](c)
+		}
+		if action := cmp.Or(body.Action, put.Action); e.Action != "create" && slices.Contains(stateVerbs, action) {
+			e.Action, e.Detail = action, stateDetail(put)
 		}
 	case pathRollout, pathRollout + "/state":
 		if slices.Contains(rolloutVerbs, body.Action) {
@@ -229,8 +230,13 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			e.Action = "verify-replica"
 		}
 	case "/1.0/diverged-copies/{id}":
+		e.Action = "discard"
 		if route.Method == http.MethodPost {
 			e.Action = "recover"
+		}
+		if d, ok := view.DivergedCopy(c.name("id")); ok && d.Former.Project == e.Project {
+			name, _ := view.InstanceNameOf(d)
+			e.Object, e.InstanceID = "instances/"+name+"/"+e.Object, d.Former.ID
 		}
 	case "/1.0/instances/{name}/exec":
 		if len(body.Command) > 0 {
@@ -300,6 +306,15 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 			e.Action, e.Object = "revoke-token", "cluster/members/"+t.Name
 		}
 	}
+}
+
+// stateDetail tells a change of state that kills, or overrides a check, from an ordinary one.
+func stateDetail(put api.InstanceStatePut) string {
+	shutsDown := put.Action == "stop" || put.Action == "restart"
+	if put.Force || shutsDown && put.Timeout != nil && *put.Timeout == 0 {
+		return "forced"
+	}
+	return ""
 }
 
 func (o *outline) clusterAction() string {

@@ -64,6 +64,7 @@ func TestAuditLogSaysWhatWasAskedAndHasNoValues(t *testing.T) {
 		{"PATCH", "/1.0/cluster/members/node2", `{"failure_domain":"rack"}`, "update cluster/members/node2 [failure_domain] success"},
 		{"PUT", "/1.0/cluster", `{"enabled":true,"cluster_token":"SECRET"}`, "join cluster [] failure token_malformed"},
 		{"PUT", "/1.0/instances/c1/state", `{"action":"stop"}`, "stop instances/c1 default [] failure not_found"},
+		{"PUT", "/1.0/instances/c1/state", `{"action":"stop","force":true}`, "stop instances/c1 default forced [] failure not_found"},
 		{"POST", "/1.0/instances/c1/exec?secret=SECRET", `{"command":["login SECRET","SECRET"],"environment":{"A":"SECRET"}}`, "exec instances/c1 default login [] failure not_found"},
 		{"GET", "/1.0/instances/c1/files?path=/etc/shadow", ``, "read-file instances/c1 default /etc/shadow [] failure not_found"},
 		{"GET", "/1.0/instances/c1/console", ``, "read-console instances/c1 default [] failure not_found"},
@@ -90,6 +91,7 @@ func TestAuditLogHasRefusalsOfClientsAndNoneOfUntrustedClients(t *testing.T) {
 		b.do(request{method: route.Method, path: route.Path, body: "{}", untrusted: true})
 	}
 	cert := b.trustClient(true, "default")
+	b.do(request{method: "POST", path: pathRollout + "/plan", body: `{"action":"reboot"}`})
 	b.do(request{method: "GET", path: "/1.0/projects", cert: cert})
 	b.do(request{method: "DELETE", path: "/1.0/projects/web", cert: cert})
 	if got := b.audited(1); got != "delete projects/web [] failure not_authorized" {

@@ -377,7 +377,7 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	noAddresses := func() ([]netip.Prefix, error) { return nil, nil }
 	filters := acls.New(acls.Config{Env: env, Host: &b.filters, Addresses: noAddresses, Peer: b.peer})
 	runners := instances.NewContainers(instances.Config{
-		ACLs: filters, Audit: func(context.Context, api.AuditEntry, bool) {},
+		ACLs: filters, Audit: func(context.Context, api.AuditEntry, bool) {}, BeginAudit: func(api.AuditEntry) *audit.Request { return nil },
 		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
 		LocalVolume: func(row *state.Entity) (storage.Pool, storage.Volume, error) {

@@ -59,7 +59,7 @@ func (s *Server) instancesPut(c *call, view *raftstore.View, project string) (re
 	changes := []func(context.Context) []string{
 		func(context.Context) []string { return silent },
 		func(ctx context.Context) []string {
-			return s.setLocalStates(ctx, view, byMember[s.cfg.Store.ID()], *post.State, c.caller.requestor())
+			return s.setLocalStates(ctx, c, view, byMember[s.cfg.Store.ID()], *post.State)
 		},
 	}
 	for _, m := range s.online(view) {
@@ -94,7 +94,7 @@ func failedLine(i *state.Instance, err error) string {
 }
 
 // setLocalStates changes the state of instances of this member.
-func (s *Server) setLocalStates(ctx context.Context, view *raftstore.View, rows []*state.Instance, put api.InstanceStatePut, by *api.EventRequestor) []string {
+func (s *Server) setLocalStates(ctx context.Context, c *call, view *raftstore.View, rows []*state.Instance, put api.InstanceStatePut) []string {
 	var group errgroup.Group
 	if put.Action == "start" {
 		group.SetLimit(parallelStarts)
@@ -102,7 +102,7 @@ func (s *Server) setLocalStates(ctx context.Context, view *raftstore.View, rows 
 	lines := make([]string, len(rows))
 	for n, i := range rows {
 		group.Go(func() error {
-			err := s.setState(ctx, view, i, put, by)
+			err := s.setRecordedState(ctx, c, view, i, put)
 			stoppedMeanwhile := errors.Is(err, api.AlreadyStopped) || i.Ephemeral && errors.Is(err, api.NotFound)
 			if err != nil && (put.Action != "stop" || !stoppedMeanwhile) {
 				lines[n] = failedLine(i, err)

@@ -54,7 +54,6 @@ func (s *Server) shutdownPut(c *call) (reply, error) {
 		return reply{}, err
 	}
 	c.caller.record.Started()
-	c.caller.record.Drop() // when it has succeeded, nobody is there to say so
 	if err := s.cfg.Daemon.Shutdown(c.Context(), force); err != nil {
 		return reply{}, err
 	}

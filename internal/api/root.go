@@ -220,6 +220,12 @@ func (s *Server) serverPatch(c *call, req api.ServerPut) (reply, error) {
 	if len(req.Config) == 0 {
 		return empty, nil
 	}
+	before := config.Visible(s.settings())
+	maps.DeleteFunc(before, func(key, _ string) bool {
+		_, named := req.Config[key]
+		return !named
+	})
+	c.caller.record.Changes(api.ServerPut{Config: before}, req)
 	return s.configure(c, req.Config, false)
 }
 

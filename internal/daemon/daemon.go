@@ -322,6 +322,7 @@ func (d *Daemon) startServices() {
 	d.wg.Go(func() { d.publisher.Webhooks.Run(d.ctx, webhook.Config{Env: d.env, Dial: d.cfg.Dial}) })
 	d.wg.Go(func() { d.renewer.Run(d.ctx) })
 	d.wg.Go(func() { d.audit.Run(d.ctx) })
+	d.wg.Go(func() { d.audit.EndAbandoned(d.ctx) })
 	d.wg.Go(func() { d.applier.Run(d.ctx) })
 	d.wg.Go(func() { d.acls.Run(d.ctx) })
 	d.wg.Go(func() { overlay.Run(d.ctx, overlay.Config{Env: d.env, Planner: d.tunnels}) })

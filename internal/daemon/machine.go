@@ -71,6 +71,7 @@ func (d *Daemon) openMachine() {
 		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
 		Records: d.local, Leases: d.failover, Proxies: d.host.Proxies, GuestDir: d.host.GuestDir, Architecture: hardware.Architecture(),
 		Refills: d.refills, Entities: d.entities, LocalVolume: d.entities.LocalVolume, ACLs: d.acls, Publish: d.publishEverywhere, Audit: d.audit.Record,
+		BeginAudit: d.audit.Begin,
 	})
 	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{

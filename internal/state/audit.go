@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 )
 
 const (
@@ -17,6 +18,8 @@ const (
 	MaxRestrictedAudit = 1 << 20
 	// MaxAuditKeys bounds the keys that one entry names.
 	MaxAuditKeys = 32
+	// maxAuditFormer bounds the former values of one entry with their keys, in bytes.
+	maxAuditFormer = 2 << 10
 	// auditOverhead is the size of an entry excluding its strings, in bytes: roughly the rest of its line in a
 	// snapshot.
 	auditOverhead = 250
@@ -35,6 +38,20 @@ var auditCommands = []command{declare(KindAuditRecord, applyAuditRecord, require
 // request has a higher number.
 type AuditRecord struct {
 	Entries []api.AuditEntry `json:"entries"`
+}
+
+func (b *AuditRecord) requires() Feature {
+	return requiredIf(slices.ContainsFunc(b.Entries, func(e api.AuditEntry) bool {
+		return !e.StartedAt.IsZero() || e.Executor != "" || e.InstanceID != "" || len(e.Former) > 0
+	}), FeatureAuditTrail)
+}
+
+// FitAudit returns e without the fields that a member lacks.
+func (v *View) FitAudit(e api.AuditEntry) api.AuditEntry {
+	if !v.Has(FeatureAuditTrail) {
+		e.StartedAt, e.Executor, e.InstanceID, e.Former = time.Time{}, "", "", nil
+	}
+	return e
 }
 
 // An auditPage holds consecutive entries. None has a number below First.
@@ -172,10 +189,10 @@ func auditPartOf(e *api.AuditEntry) *auditPart {
 	return mainAudit
 }
 
-// auditStrings returns all strings of an entry other than its keys.
+// auditStrings returns all strings of an entry other than its keys and their former values.
 func auditStrings(e *api.AuditEntry) []*string {
 	return []*string{&e.ID, &e.User, &e.Protocol, &e.Fingerprint, &e.Address, &e.Member, &e.Target, &e.Action, &e.Object,
-		&e.Project, &e.Detail, &e.Result, &e.Reason}
+		&e.Project, &e.Detail, &e.Result, &e.Reason, &e.Executor, &e.InstanceID}
 }
 
 func auditSize(e *api.AuditEntry) int {
@@ -185,6 +202,9 @@ func auditSize(e *api.AuditEntry) int {
 	}
 	for _, key := range e.Keys {
 		size += len(key)
+		if value, ok := e.Former[key]; ok {
+			size += len(key) + len(value)
+		}
 	}
 	return size
 }
@@ -197,8 +217,16 @@ func TruncateAudit(e api.AuditEntry) api.AuditEntry {
 	for _, text := range auditStrings(&e) {
 		*text = truncateAuditText(*text)
 	}
+	former, room := e.Former, maxAuditFormer
+	e.Former = nil
 	for i, key := range e.Keys {
 		e.Keys[i] = truncateAuditText(key)
+		value, ok := former[key]
+		value = truncateAuditText(value)
+		if size := len(e.Keys[i]) + len(value); ok && size <= room {
+			collect.Put(&e.Former, e.Keys[i], value)
+			room -= size
+		}
 	}
 	return e
 }
@@ -209,23 +237,49 @@ func truncateAuditText(text string) string {
 
 // auditResults is the order in which the result of a request can change, so that updates for one request may arrive in
 // any order and more than once. A request fails as a whole if a later step of it does.
-var auditResults = []string{api.AuditUnknown, api.AuditStarted, api.AuditSuccess, api.AuditFailure}
+var auditResults = []string{api.AuditStarted, api.AuditUnknown, api.AuditSuccess, api.AuditFailure}
 
-// audited returns the log's entry for e's request with the index of its page, or nil, and whether e adds information to it.
-func audited(l *logs, e *api.AuditEntry) (page int, old *api.AuditEntry, isNewer bool) {
+// releasedAuditResults is the order without FeatureAuditTrail.
+var releasedAuditResults = []string{api.AuditUnknown, api.AuditStarted, api.AuditSuccess, api.AuditFailure}
+
+// supersedes reports whether e adds information to old, which may be nil, in a store of that command version.
+func supersedes(e, old *api.AuditEntry, version int) bool {
+	order := auditResults
+	if !FeatureAuditTrail.in(version) {
+		order = releasedAuditResults
+	}
+	return old == nil || slices.Index(order, e.Result) > slices.Index(order, old.Result)
+}
+
+// audited returns the log's entry for e's request with the index of its page, or nil.
+func audited(l *logs, e *api.AuditEntry) (page int, old *api.AuditEntry) {
 	auditPartOf(e).after(l, e.Number, func(p int, other *api.AuditEntry) bool {
 		if other.ID == e.ID {
 			page, old = p, other
 		}
 		return old == nil
 	})
-	return page, old, old == nil || slices.Index(auditResults, e.Result) > slices.Index(auditResults, old.Result)
+	return page, old
 }
 
 // Audited reports whether the log has an entry for e's request, and whether e would change the log.
 func (v *View) Audited(e *api.AuditEntry) (exists, isNewer bool) {
-	_, old, isNewer := audited(&v.logs, e)
-	return old != nil, isNewer
+	_, old := audited(&v.logs, e)
+	return old != nil, supersedes(e, old, v.CommandVersion())
+}
+
+// FindAudit returns the newest entry of the audit log that matches, or else an empty one.
+func (v *View) FindAudit(matches func(*api.AuditEntry) bool) (_ *api.AuditEntry, found bool) {
+	newest := &api.AuditEntry{}
+	for _, part := range auditParts {
+		part.after(&v.logs, newest.Number, func(_ int, e *api.AuditEntry) bool {
+			if matches(e) {
+				newest, found = e, true
+			}
+			return newest != e
+		})
+	}
+	return newest, found
 }
 
 // LastAudit returns the number of the newest entry of the audit log; 0 if there is none.
@@ -278,9 +332,13 @@ func applyAuditRecord(tx *transaction, b *AuditRecord) (any, error) {
 // command.
 func (tx *transaction) audit(e api.AuditEntry) {
 	e = TruncateAudit(e)
-	page, old, isNewer := audited(&tx.logs, &e)
-	if !isNewer {
+	page, old := audited(&tx.logs, &e)
+	if !supersedes(&e, old, tx.version) {
 		return
+	}
+	if tx.has(FeatureAuditTrail) {
+		e.Executor = keyIf(e.Result == api.AuditStarted, tx.cmd.Origin)
+		e.InstanceID = tx.auditedInstance(&e, old)
 	}
 	part := auditPartOf(&e)
 	e.Number = tx.logs.lastAudit() + 1
@@ -291,4 +349,23 @@ func (tx *transaction) audit(e api.AuditEntry) {
 		part.remove(tx, page, func(other *api.AuditEntry) bool { return other == old })
 	}
 	part.add(tx, &e)
+}
+
+// auditedInstance returns the ID of the instance that an entry is about, or "". The name is resolved once for each request, and first
+// in the tables before the command, because the command may rename or delete the instance.
+func (tx *transaction) auditedInstance(e, old *api.AuditEntry) string {
+	if old != nil && old.InstanceID != "" {
+		return old.InstanceID
+	}
+	rest, isInstance := strings.CutPrefix(e.Object, "instances/")
+	if e.InstanceID != "" || !isInstance {
+		return e.InstanceID
+	}
+	name, _, _ := strings.Cut(rest, "/")
+	for _, view := range []*View{{txn: tx.before}, tx.view()} {
+		if i, ok := view.InstanceNamed(e.Project, name); ok {
+			return i.ID
+		}
+	}
+	return ""
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -118,5 +119,48 @@ func TestRequestsThatEndMuchLaterAreInTheAuditLogOnce(t *testing.T) {
 		if len(all) != requests || size != view.counts.audit {
 			t.Errorf("%d entries of %d bytes count for %d", len(all), size, view.counts.audit)
 		}
+	}
+}
+
+func TestUnknownResultEndsAnEntryOnlyInTheNewFormat(t *testing.T) {
+	for version, want := range map[int]string{MinCommandVersion: api.AuditStarted, CommandVersion: api.AuditUnknown} {
+		w := clusterAtVersion(t, version)
+		for _, result := range []string{api.AuditStarted, api.AuditUnknown, api.AuditStarted} {
+			w.audit(api.AuditEntry{ID: "a", Result: result})
+		}
+		if got := w.s.View().AuditAfter(0)[0].Result; got != want {
+			t.Errorf("version %d has the result %s", version, got)
+		}
+	}
+}
+
+func TestLastReleaseGetsNoNewFieldOfAnAuditEntry(t *testing.T) {
+	view := clusterAtVersion(t, MinCommandVersion).s.View()
+	for _, e := range []api.AuditEntry{{StartedAt: start}, {Executor: "id1"}, {InstanceID: "i1"}, {Former: map[string]string{"a": "1"}}} {
+		for entry, wantsRefusal := range map[*api.AuditEntry]bool{&e: true, new(view.FitAudit(e)): false} {
+			cmd, err := NewCommand(KindAuditRecord, "", start, nil, AuditRecord{Entries: []api.AuditEntry{*entry}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := Check(&cmd, view); (err != nil) != wantsRefusal {
+				t.Errorf("%+v: %v", entry, err)
+			}
+		}
+		cmd := Command{Audit: &e}
+		if Fit(&cmd, view); !reflect.DeepEqual(*cmd.Audit, api.AuditEntry{}) {
+			t.Errorf("a command carries %+v", cmd.Audit)
+		}
+	}
+}
+
+func TestFormerValuesOfAnAuditEntryAreBounded(t *testing.T) {
+	e := api.AuditEntry{Former: map[string]string{"unlisted": "1"}}
+	for n := range 2 * MaxAuditKeys {
+		e.Keys = append(e.Keys, fmt.Sprint("key", n))
+		e.Former[e.Keys[n]] = strings.Repeat("v", 1000)
+	}
+	got := TruncateAudit(e)
+	if len(got.Former) != 7 || len(got.Former["key0"]) != maxKeyText || !reflect.DeepEqual(TruncateAudit(got), got) {
+		t.Errorf("the entry has %q", got.Former)
 	}
 }

@@ -292,7 +292,7 @@ func (tx *transaction) auditScheduledBackup(p Subject, repository, snapshot stri
 		Project: p.Project, Detail: fmt.Sprintf("%s %.8s", repository, snapshot), Result: api.AuditSuccess,
 		Restricted: tx.view().IsRestricted(p.Project),
 	}
-	if page, old, _ := audited(&tx.logs, &e); old != nil {
+	if page, old := audited(&tx.logs, &e); old != nil {
 		auditPartOf(old).remove(tx, page, func(other *api.AuditEntry) bool { return other == old })
 	}
 	tx.audit(e)

@@ -129,6 +129,9 @@ func Fit(c *Command, view *View) {
 	if !view.Has(featureAudit) {
 		c.Audit = nil
 	}
+	if c.Audit != nil {
+		c.Audit = new(view.FitAudit(*c.Audit))
+	}
 	if !view.Has(featureRequestWindow) {
 		c.Since = 0
 	}

@@ -193,7 +193,8 @@ func samples() []sample {
 		{KindWarningStatus, 1, WarningStatus{UUID: "w1", Status: "acknowledged"}},
 		{KindAuditRecord, 1, AuditRecord{Entries: []api.AuditEntry{{ID: "a1", Number: 1, Time: start, User: "laptop", Protocol: "tls", Fingerprint: "fp9",
 			Address: "192.0.2.9", Restricted: true, Member: "node1", Target: "node2", Action: "rename", Object: "profiles/a", Project: "web", Detail: "b",
-			Keys: []string{"user.a"}, MoreKeys: 2, Result: api.AuditFailure, Reason: "conflict"}}}},
+			Keys: []string{"user.a"}, MoreKeys: 2, Result: api.AuditFailure, Reason: "conflict",
+			StartedAt: start, Executor: "id1", InstanceID: "i1", Former: map[string]string{"limits.cpu": "1"}}}}},
 		{KindWarningDelete, 1, WarningDelete{UUID: "w1"}},
 		{KindInstanceCreate, 1, InstanceCreate{
 			Instance: instance, Addresses: map[string][]string{"eth0": {"10.0.0.2"}}, Attached: []string{"br0"}, Relays: []string{"http"},
@@ -313,7 +314,7 @@ var additions = map[string]string{KindTokenClaim: "-proved", KindMemberActivate:
 	KindTokenIssue: "-port", KindMemberAdmit: "-mesh", KindTokenGrant: "-replaces", KindMemberRemove: "-rotate", KindMemberReadmit: "-recovery", KindEntityReport: "-failed",
 	KindMemberMaintenance: "-mode", KindEntityCreate: "-all", KindEntityUpdate: "-leases", KindImageUpdate: "-projects", KindImageCreate: "-projects", KindImageDelete: "-unused",
 	KindInstanceUpdate: "-generation", KindInstanceRename: "-generation", KindInstancePower: "-supersede", KindInstanceDelete: "-failure",
-	KindLeaseChange: "-timeout", KindHostAddresses: "-subnets", KindMeshReport: "-lost",
+	KindAuditRecord: "-trail", KindLeaseChange: "-timeout", KindHostAddresses: "-subnets", KindMeshReport: "-lost",
 	KindInstanceCreate: "-relays", KindSnapshotCreate: "-volumes", KindSnapshotAdd: "-unconfirmed", KindInstanceRestore: "-volumes",
 	KindInstanceSettle: "-application", KindInstanceRebuild: "-application", KindOverlayReport: "-translated",
 	KindRolloutStart: "-kill", KindRolloutReport: "-killed", KindEntityDelete: "-expect", KindJoinImport: "-unconfirmed", KindReplicaVerify: "-holder",
@@ -353,6 +354,7 @@ func requireFilled(t *testing.T, path string, v reflect.Value) {
 	case strings.HasPrefix(path, KindMemberActivate) && strings.HasSuffix(path, ".Failed"): // only a report sets it
 	case strings.HasSuffix(path, ".Forward.Reserved"): // commands ignore it
 	case strings.HasSuffix(path, ".Forward.Lessees"): // it is newer than the golden files
+	case strings.HasPrefix(path, KindAuditRecord+".Entries.Latest"), path == KindAuditRecord+".Entries.Deleted": // only responses have them
 	case strings.HasSuffix(path, ".scheduledPart"): // it is not encoded
 	case v.IsZero():
 		t.Errorf("the sample leaves %s empty", path)

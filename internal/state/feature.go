@@ -85,6 +85,7 @@ const (
 
 // Features of command version 6. It is unreleased, so new features belong here.
 const (
+	FeatureAuditTrail        Feature = 6 // audit entries have a start, an executor, an instance and former values, and can end as unknown
 	FeatureBackupInventory   Feature = 6 // the ID of every backup is recorded, also after a move of its subject
 	FeatureChats             Feature = 6 // logging targets of the chat types, to which an older member would send nothing
 	FeatureCleanShutdown     Feature = 6 // an owner that shuts down releases its protected instances to their holders

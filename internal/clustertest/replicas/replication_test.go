@@ -248,6 +248,9 @@ func TestEvacuationUsesTheReplicaAndMovesKeepIt(t *testing.T) {
 		c.requireRoles("m3", "m1")
 		fixture.Must(t, m1.Run(c.Context(), "DELETE", "/1.0/diverged-copies/"+c.diverged()[0].ID, nil))
 		c.requireNothingLeft()
+		if all := fixture.Activity(c.Cluster, "instances/c1/diverged-copies"); len(all) != 1 || all[0].Action != "discard" {
+			t.Errorf("the audit log has %+v about the diverged copies of c1", all)
+		}
 	})
 }
 

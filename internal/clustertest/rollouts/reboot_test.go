@@ -32,6 +32,7 @@ func TestRebootTakesEachMemberDownOnceAndBringsItsContainersBack(t *testing.T) {
 		fixture.RequireMentions(c.t, c.tryStart(reboot()), "Another rollout is running")
 		r := c.awaitFinish("m2 m3 m1")
 		c.requireLayout("m1: a*; m2: b* stays*; m3:")
+		fixture.AwaitActivity(c.Cluster, "instances/stays", "create m2 success", "stop evacuation success", "start restoration success")
 		if ran := r.Members[0].Hooks; len(ran) != 2 || ran[0].Output != "output of before-reboot" || *ran[0].ExitStatus != 0 {
 			c.t.Errorf("m2 has run the hooks %+v", ran)
 		}

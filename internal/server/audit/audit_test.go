@@ -2,7 +2,9 @@ package audit
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -26,8 +28,67 @@ func TestOnlyKeysThatDifferAreNamed(t *testing.T) {
 		Devices: map[string]api.ConfigMap{"root": {"path": "/"}, "eth0": {"mtu": "9000"}},
 	}
 	want := []string{"description", "devices.eth0", "user.gone", "user.new", "user.other"}
-	if got := changedKeys(before, after); !slices.Equal(got, want) {
+	if got, _ := changes(before, after); !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestFormerValuesOmitSecrets(t *testing.T) {
+	before := api.InstancePut{
+		Ephemeral: true, Profiles: []string{"default", "web"},
+		Config:  api.ConfigMap{"limits.cpu": "2", "environment.TOKEN": "SECRET"},
+		Devices: map[string]api.ConfigMap{"eth0": {"mtu": "1500", "user.note": "SECRET"}},
+	}
+	_, got := changes(before, api.InstancePut{Config: api.ConfigMap{"limits.memory": "1GiB"}})
+	want := map[string]string{
+		"ephemeral": "true", "profiles": "default,web", "limits.cpu": "2", "limits.memory": "", "devices.eth0": "mtu=1500 user.note=[redacted]",
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
+
+// The entries have no instance IDs, like those of an older release.
+func TestNamesAreFollowedThroughRenamesAndDeletions(t *testing.T) {
+	steps := []struct{ action, object, detail, result, want string }{
+		{"create", "instances/b", "", api.AuditSuccess, "deleted"},
+		{"delete", "instances/b", "", api.AuditSuccess, "deleted"},
+		{"create", "instances/a", "", api.AuditSuccess, "instances/c"},
+		{"create", "instances/a/snapshots/s", "", api.AuditSuccess, "instances/c/snapshots/s"},
+		{"create", "instances/ab", "", api.AuditSuccess, ""},
+		{"rename", "instances/a", "ab", api.AuditFailure, "instances/c"},
+		{"rename", "instances/a", "b", api.AuditSuccess, "instances/c"},
+		{"create", "instances/a", "", api.AuditSuccess, ""},
+		{"delete", "instances/a/snapshots/s", "", api.AuditSuccess, "deleted"},
+		{"rename", "instances/b", "c", api.AuditSuccess, "instances/c"},
+		{"start", "instances/c", "", api.AuditSuccess, ""},
+	}
+	var record state.AuditRecord
+	for n, s := range steps {
+		record.Entries = append(record.Entries, api.AuditEntry{ID: fmt.Sprint(n), Action: s.action, Object: s.object, Detail: s.detail, Result: s.result})
+	}
+	record.Entries = append(record.Entries,
+		api.AuditEntry{ID: "other", Action: "delete", Object: "instances/c", Project: "other", Result: api.AuditSuccess})
+	cmd, err := state.NewCommand(state.KindAuditRecord, "", time.Now(), nil, record)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tables := state.New()
+	entry, err := state.EncodeEntry([]state.Command{cmd})
+	if err == nil {
+		_, _, err = tables.Apply(1, 1, entry)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for n, e := range Trace(tables.View(), 0)[:len(steps)] {
+		got := e.LatestObject
+		if e.Deleted {
+			got += "deleted"
+		}
+		if got != steps[n].want {
+			t.Errorf("%+v has become %q", steps[n], got)
+		}
 	}
 }
 

@@ -5,5 +5,7 @@
 // the end of an operation, a command in a container. While the cluster takes no changes such entries wait in memory, up
 // to a limit. Those that have to be given up go to the daemon's log.
 //
-// The package knows nothing of HTTP, and never sees a value that a request sets, but to compare it.
+// Every entry ends: see Recorder.EndAbandoned. Stored entries keep the names of their time, and Trace derives the later ones.
+//
+// The package knows nothing of HTTP. It records no value that a request sets, and no former value that may be secret.
 package audit

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// maxWaiting bounds the entries that wait for the cluster. Each has less than 12 KiB, and mostly some hundred bytes.
+	// maxWaiting bounds the entries that wait for the cluster. Each has less than 15 KiB, and mostly some hundred bytes.
 	maxWaiting = 1000
 	// batchSize is how many entries one command has. So many fit into it even if all their letters must be escaped.
-	batchSize = 50
+	batchSize = 40
 	// proposeTime limits one attempt to write, and retryPause is the time until the next.
 	proposeTime = 5 * time.Second
 	retryPause  = time.Second
@@ -57,10 +57,11 @@ func (r *Recorder) Attach(cmd *state.Command) {
 	if cmd.Requestor == nil {
 		return
 	}
+	view := r.env.Store.Local()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if request, ok := r.open[cmd.Requestor.AuditID]; ok {
-		cmd.Audit = new(request.entry)
+		cmd.Audit = new(view.FitAudit(request.entry))
 	}
 }
 
@@ -121,7 +122,8 @@ func (r *Recorder) Run(ctx context.Context) {
 		if len(batch) == 0 {
 			return nil
 		}
-		if r.propose(ctx, collect.Map(batch, func(w waiting) api.AuditEntry { return w.entry })) {
+		view := r.env.Store.Local()
+		if r.propose(ctx, collect.Map(batch, func(w waiting) api.AuditEntry { return view.FitAudit(w.entry) })) {
 			r.forget(batch)
 		} else {
 			pass.Pause(retryPause)

@@ -19,6 +19,7 @@ type Request struct {
 // Begin opens a request that e describes. Nothing is written yet.
 func (r *Recorder) Begin(e api.AuditEntry) *Request {
 	e.ID, e.Number, e.Result = uuid.NewString(), r.env.Store.Local().LastAudit(), api.AuditSuccess
+	e.StartedAt = r.env.Now().UTC()
 	request := &Request{recorder: r, id: e.ID, entry: state.TruncateAudit(e)}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,11 +49,12 @@ func (q *Request) edit(change func()) (_ api.AuditEntry, isOpen bool) {
 	return q.entry, isOpen
 }
 
-// Changes notes in which keys two objects of the protocol differ: what is there, and what the request wants.
+// Changes notes in which keys two objects of the protocol differ: what is there, and what the request wants. It also
+// notes the former values.
 func (q *Request) Changes(before, after any) {
-	keys := changedKeys(before, after)
+	keys, former := changes(before, after)
 	q.edit(func() {
-		q.entry.Keys, q.entry.MoreKeys = keys, 0
+		q.entry.Keys, q.entry.MoreKeys, q.entry.Former = keys, 0, former
 		q.entry = state.TruncateAudit(q.entry)
 	})
 }

@@ -37,7 +37,10 @@ func (d *drain) move(ctx context.Context, i *state.Instance, target *state.Membe
 	if err != nil {
 		return err
 	}
-	return task(ctx, func(_, text string) { progress(text) })
+	end := d.cfg.Instances.AuditDeparture(i, target.Name) // the owner records a move back as a request
+	err = task(ctx, func(_, text string) { progress(text) })
+	end(err)
+	return err
 }
 
 // reportStart reports when an instance that should run has changed its owner, until stop is called.

@@ -269,7 +269,10 @@ func (r *runner) autostart(ctx context.Context) (started, retry bool) {
 	if err != nil || next.step != stepStart {
 		return false, false // the reconciliation that follows makes the start due again
 	}
-	if err = r.start(ctx, next.view, next.row, "started", nil); err == nil || ctx.Err() != nil || r.run != nil {
+	end := r.auditReturn(next.view, next.row)
+	err = r.start(ctx, next.view, next.row, "started", nil)
+	end(err)
+	if err == nil || ctx.Err() != nil || r.run != nil {
 		return err == nil, false
 	}
 	r.recordFailedStart(ctx, next.view, next.row, err, powerChange{})

@@ -18,6 +18,7 @@ import (
 	"incusd/internal/host/proxy"
 	"incusd/internal/host/runtime"
 	"incusd/internal/host/storage"
+	"incusd/internal/server/audit"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 	"incusd/internal/workload/images"
@@ -157,6 +158,8 @@ type Config struct {
 	AttachAudit func(*state.Command)
 	// Audit is audit.Recorder.Record.
 	Audit func(ctx context.Context, e api.AuditEntry, await bool)
+	// BeginAudit is audit.Recorder.Begin.
+	BeginAudit func(api.AuditEntry) *audit.Request
 	// Publish publishes an event that is not in the replicated log.
 	Publish func(state.Event)
 	// GuestDir has the socket of the guest API.

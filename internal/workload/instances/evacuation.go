@@ -47,7 +47,10 @@ func (r *runner) stopForEvacuation(ctx context.Context, view *state.View, i *sta
 		cancel()
 	})
 	order, config := evacuationOrder(view, i)
-	switch err := r.set.halt(evacuated, r.op, i, config, order); {
+	end := r.auditMaintenance(i, "stop", detailEvacuation, "")
+	err := r.set.halt(evacuated, r.op, i, config, order)
+	end(err)
+	switch {
 	case err == nil:
 		r.endRun()
 	case errors.Is(err, api.NotShutDown):

@@ -29,19 +29,16 @@ func (s *runnerSet) kill(ctx context.Context, id string, order stopOrder, why st
 func (s *runnerSet) reportKill(id string, order stopOrder, why string) (audit func(context.Context)) {
 	cfg, view := s.host.cfg, s.host.localView()
 	i, known := &state.Instance{Name: id, Project: api.DefaultProject}, false
-	entry := api.AuditEntry{Protocol: "cluster"}
 	if view.Loaded() {
 		if row, ok := view.Instance(id); ok {
 			i, known = row, true
 		}
-		entry.Member = view.MemberName(cfg.Store.ID())
-		entry.User, entry.Restricted = entry.Member, view.IsRestricted(i.Project) // a tenant's kills must not evict other entries
 	}
-	if request := s.host.auditEntry(order.by); request != nil {
-		entry.User, entry.Protocol, entry.Fingerprint, entry.Address = request.User, request.Protocol, request.Fingerprint, request.Address
-		entry.Restricted = request.Restricted
+	request := s.host.auditEntry(order.by)
+	if request == nil && order.cause == causeEvacuation {
+		request = s.host.maintenanceRequest()
 	}
-	entry.Action, entry.Object, entry.Project, entry.Detail = api.AuditKill, "instances/"+i.Name, i.Project, string(order.cause)
+	entry := s.host.describeAct(i, request, api.AuditKill, string(order.cause))
 	if why != "" {
 		entry.Detail += ": " + why
 	}

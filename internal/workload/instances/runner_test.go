@@ -11,6 +11,7 @@ import (
 	"incusd/internal/controller"
 	"incusd/internal/host/runtime"
 	"incusd/internal/raftstore"
+	"incusd/internal/server/audit"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances/instancestest"
 )
@@ -109,6 +110,7 @@ func newTestService(cfg Config) *Service {
 	cfg.Leases = instancestest.NoLeases{}
 	cfg.Proxies = instancestest.Proxies{}
 	cfg.AttachAudit, cfg.Audit = func(*state.Command) {}, func(context.Context, api.AuditEntry, bool) {}
+	cfg.BeginAudit = func(api.AuditEntry) *audit.Request { return nil }
 	return NewService(NewContainers(cfg), nil)
 }
 

@@ -6,8 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +27,9 @@ import (
 // reconnectTimeout is how long --follow keeps retrying an unresponsive daemon.
 const reconnectTimeout = time.Minute
 
+// longRequest is the duration from which on a line says how long its request has taken.
+const longRequest = time.Minute
+
 // logFormats are the formats of the audit log.
 var logFormats = []string{"text", table.JSON, table.YAML}
 
@@ -44,7 +47,8 @@ func logCommand(a *cli.App) *cobra.Command {
 		Short: "Show the audit log",
 		Long: "Show the audit log, oldest entry first. Every member can serve the log, even without quorum.\n\n" +
 			"A filter is a substring of the object name, or key=value with a key such as user, address, member,\n" +
-			"action, object, project, keys or result. A value is a comma-separated list of regular expressions.\n\n" +
+			"action, object, project, keys or result. A value is a comma-separated list of regular expressions.\n" +
+			"A substring also finds the entries from before a rename.\n\n" +
 			"JSON output is a single array, or one object per line with --follow.",
 		Example: "  incus cluster log --since 2h result=failure\n  incus cluster log web1 action=stop,delete\n  incus cluster log -f -n 0 --format json",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -74,7 +78,7 @@ func showLog(ctx context.Context, a *cli.App, flags logFlags, args []string) err
 	if err != nil {
 		return err
 	}
-	expression, err := logFilter(filters, flags.follow)
+	expression, words, err := logFilter(filters, flags.follow)
 	if err != nil {
 		return err
 	}
@@ -83,18 +87,19 @@ func showLog(ctx context.Context, a *cli.App, flags logFlags, args []string) err
 	if err != nil {
 		return err
 	}
-	entries := slices.DeleteFunc(log.Entries, func(e api.AuditEntry) bool { return e.Time.Before(since) })
+	entries := slices.DeleteFunc(entriesAbout(log.Entries, words), func(e api.AuditEntry) bool { return e.Time.Before(since) })
+	slices.SortStableFunc(entries, func(a, b api.AuditEntry) int { return a.Began().Compare(b.Began()) })
 	if flags.last >= 0 {
 		entries = entries[max(len(entries)-flags.last, 0):]
 	}
 	if err := printLog(a, flags, entries); err != nil || !flags.follow {
 		return err
 	}
-	return followLog(ctx, a, c, flags, log.Last)
+	return followLog(ctx, a, c, flags, words, log.Last)
 }
 
 // followLog streams the entries that follow sequence number after. It misses none across a daemon restart.
-func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags, after uint64) error {
+func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags, words []string, after uint64) error {
 	for answered := time.Now(); ; {
 		log, err := c.AuditLog(ctx, after, true)
 		switch {
@@ -102,7 +107,7 @@ func followLog(ctx context.Context, a *cli.App, c *client.Client, flags logFlags
 			return nil
 		case err == nil:
 			after, answered = log.Last, time.Now()
-			if err := printLog(a, flags, log.Entries); err != nil {
+			if err := printLog(a, flags, entriesAbout(log.Entries, words)); err != nil {
 				return err
 			}
 		case errors.Is(err, api.NotAuthorized), time.Since(answered) > reconnectTimeout:
@@ -135,26 +140,39 @@ func parseSince(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, api.Errorf(api.BadRequest, "Invalid time %q for --since", text).WithHint(`write it as 30m, 2h, 7d, 2026-12-24 or "2026-12-24 18:00"`)
 }
 
-// logFilter converts command-line filters to an API filter expression.
-func logFilter(args []string, follow bool) (string, error) {
+// logFilter converts the command line's key=value filters to an API filter expression, and returns the other filters as words.
+func logFilter(args []string, follow bool) (expression string, words []string, err error) {
 	fields := jsonfield.Names(reflect.TypeFor[api.AuditEntry]())
-	var pairs, words []string
+	var pairs []string
 	for _, arg := range listing.SplitFilters(args) {
 		switch key, _, isPair := strings.Cut(arg, "="); {
 		case follow && slices.Contains(table.Kinds(), arg):
-			return "", api.Errorf(api.BadRequest, "Here -f means --follow, and takes no format").WithHint("use --format, with one of %s", strings.Join(logFormats, ", "))
+			return "", nil, api.Errorf(api.BadRequest, "Here -f means --follow, and takes no format").WithHint("use --format, with one of %s", strings.Join(logFormats, ", "))
 		case !isPair:
-			words = append(words, regexp.QuoteMeta(arg))
+			words = append(words, strings.ToLower(arg))
 		case !slices.Contains(fields, key):
-			return "", api.Errorf(api.BadRequest, "Audit log entries have no key %q", key).WithHint("valid keys: %s", strings.Join(fields, ", "))
+			return "", nil, api.Errorf(api.BadRequest, "Audit log entries have no key %q", key).WithHint("valid keys: %s", strings.Join(fields, ", "))
 		default:
 			pairs = append(pairs, arg)
 		}
 	}
-	if len(words) > 0 {
-		pairs = append(pairs, "object=.*("+strings.Join(words, "|")+").*")
+	return listing.ParseFilter[api.AuditEntry](pairs).Expression, words, nil
+}
+
+// entriesAbout keeps the entries whose object has one of the lower-case words in its name: at the time, in the end, or as the result
+// of the request. Without words it keeps all.
+func entriesAbout(entries []api.AuditEntry, words []string) []api.AuditEntry {
+	if len(words) == 0 {
+		return entries
 	}
-	return listing.ParseFilter[api.AuditEntry](pairs).Expression, nil
+	return slices.DeleteFunc(entries, func(e api.AuditEntry) bool {
+		names := []string{e.Object, e.LatestObject}
+		if e.Action == "rename" || e.Action == "move" || e.Action == "recover" {
+			names = append(names, path.Dir(e.Object)+"/"+e.Detail)
+		}
+		text := strings.ToLower(strings.Join(names, "\n"))
+		return !slices.ContainsFunc(words, func(word string) bool { return strings.Contains(text, word) })
+	})
 }
 
 func printLog(a *cli.App, flags logFlags, entries []api.AuditEntry) (err error) {
@@ -180,7 +198,7 @@ func printLog(a *cli.App, flags logFlags, entries []api.AuditEntry) (err error) 
 // formatLogEntry formats an entry as one line of text.
 func formatLogEntry(a *cli.App, e api.AuditEntry) string {
 	requestor := quoteIfNeeded(cmp.Or(e.User, e.Fingerprint[:min(12, len(e.Fingerprint))], unknown)) + "@" + quoteIfNeeded(cmp.Or(e.Address, e.Member))
-	line := fmt.Sprintf("%s  %-7s  %s  %s %s", e.Time.In(a.Location).Format("2006/01/02 15:04:05 MST"), e.Result, requestor, e.Action, quoteIfNeeded(e.Object))
+	line := fmt.Sprintf("%s  %-7s  %s  %s %s", e.Began().In(a.Location).Format("2006/01/02 15:04:05 MST"), e.Result, requestor, e.Action, quoteIfNeeded(e.Object))
 	add := func(label, value string) {
 		if value != "" {
 			line += " " + label + quoteIfNeeded(value)
@@ -194,6 +212,12 @@ func formatLogEntry(a *cli.App, e api.AuditEntry) string {
 	add("keys=", strings.Join(e.Keys, ","))
 	if e.MoreKeys > 0 {
 		add("more_keys=", strconv.Itoa(e.MoreKeys))
+	}
+	for _, key := range e.Keys {
+		add("former."+quoteIfNeeded(key)+"=", e.Former[key])
+	}
+	if took := e.Time.Sub(e.Began()); took >= longRequest {
+		add("took=", took.Round(time.Second).String())
 	}
 	add("reason=", e.Reason)
 	return line

@@ -28,3 +28,32 @@ func TestLogEscapesUntrustedNames(t *testing.T) {
 		t.Errorf("got %s", got)
 	}
 }
+
+func TestLogLineHasTheStartTheDurationAndTheFormerValues(t *testing.T) {
+	a := &cli.App{System: &cli.System{Location: time.UTC}}
+	began := time.Date(2026, 12, 24, 18, 0, 0, 0, time.UTC)
+	got := formatLogEntry(a, api.AuditEntry{
+		StartedAt: began, Time: began.Add(2 * time.Minute), User: "root", Member: "m1", Action: "update", Object: "instances/web",
+		Keys: []string{"limits.cpu", "user.a"}, Former: map[string]string{"limits.cpu": "2"}, Result: "success",
+	})
+	if want := `2026/12/24 18:00:00 UTC  success  root@m1  update instances/web keys=limits.cpu,user.a former.limits.cpu=2 took=2m0s`; got != want {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestWordFindsEarlierActivityAndARenameUnderBothNames(t *testing.T) {
+	for word, want := range map[string]string{"alpha": "124", "instances/beta": "23", "gamma": "123"} {
+		got := ""
+		for _, e := range entriesAbout([]api.AuditEntry{
+			{ID: "1", Action: "create", Object: "instances/Alpha", LatestObject: "instances/gamma"},
+			{ID: "2", Action: "rename", Object: "instances/Alpha", Detail: "beta", LatestObject: "instances/gamma"},
+			{ID: "3", Action: "rename", Object: "instances/beta", Detail: "gamma", LatestObject: "instances/gamma"},
+			{ID: "4", Action: "exec", Object: "instances/alpha", Detail: "gamma"},
+		}, []string{word}) {
+			got += e.ID
+		}
+		if got != want {
+			t.Errorf("%s finds the entries %s, want %s", word, got, want)
+		}
+	}
+}
