@@ -179,6 +179,14 @@ func TestContainerIsUsedAndConfigured(t *testing.T) {
 
 	b.follow("containers/default/web/activity")
 	b.sees(`[aria-label="Audit log"] tbody`, `(?s)devices.null2.*Success.*snapshots`)
+
+	s.Incus("stop", "web", "--force")
+	s.Incus("rename", "web", "renamed")
+	s.Incus("create", "--empty", "web")
+	b.visit("containers/default/renamed/activity")
+	b.sees(`[aria-label="Audit log"] tbody`, `(?s)web to renamed.*Stop\s+forced.*devices.null2`)
+	b.visit("containers/default/web/activity")
+	b.sees(`[aria-label="Audit log"] tbody td:nth-child(3)`, "^Create$")
 }
 
 func TestKeyboardAloneControlsAContainer(t *testing.T) {

@@ -50,7 +50,8 @@
  *   pool?: string, location: string, excluded: boolean, volume_ids?: string[], last_backup_at?: string, problem?: string,
  *   unprotected?: boolean, keep?: string, omitted_disks?: string[]}} BackupStatus
  * @typedef {{id: string, time: string, user: string, action: string, object: string, project?: string, detail?: string, keys?: string[],
- *   more_keys?: number, member: string, result: string, reason?: string}} AuditEntry
+ *   more_keys?: number, member: string, result: string, reason?: string, started_at?: string, address?: string, target?: string,
+ *   former?: Record<string, string>, latest_object?: string, latest_project?: string, deleted?: boolean, instance_id?: string}} AuditEntry
  * @typedef {{id: string, class: string, description: string, created_at: string, status: string, status_code: number, err: string,
  *   may_cancel: boolean, location: string, action?: string, resources: Record<string, string[]> | null,
  *   metadata: Record<string, unknown> | null}} Operation

@@ -2,7 +2,7 @@
 
 import { get } from "../core/api.js";
 import { isAdministrator, isClustered } from "../core/cluster.js";
-import { capitalized, date, incus } from "../core/format.js";
+import { capitalized, date, duration, incus } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useResource } from "../core/resource.js";
 import { route } from "../core/router.js";
@@ -19,6 +19,9 @@ import { containerLink } from "./cells.js";
 /** How many entries an open page accumulates. The cluster keeps fewer. */
 const maxEntries = 30_000;
 
+/** The duration from which on a row says how long its request has taken. */
+const longSeconds = 10;
+
 /** @type {import("../core/resource.js").Source<Log>} */
 const log = {
   key: "audit log",
@@ -27,6 +30,7 @@ const log = {
     /** @type {Log} */
     const { entries, last } = await get(`/internal/cluster/log?after=${previous.last}`);
     if (last < previous.last) return log.load(undefined); // the cluster was restored from a backup
+    if (previous.last > 0 && entries.some((entry) => entry.latest_object)) return log.load(undefined); // a rename changes earlier entries
     const byID = new Map([...previous.entries, ...entries].map((entry) => [entry.id, entry])); // an entry returns with its result
     return { entries: [...byID.values()].slice(-maxEntries), last };
   },
@@ -34,6 +38,35 @@ const log = {
 
 /** @param {AuditEntry} entry */
 export const actionText = (entry) => capitalized(entry.action.replaceAll("-", " "));
+
+/** @type {(entry: AuditEntry) => {object: string, project: string}} the object under its present name, or its last one */
+export const latestOf = (entry) => ({
+  object: entry.latest_object ?? entry.object,
+  project: entry.latest_project ?? entry.project ?? "default",
+});
+
+/** @param {AuditEntry} entry */
+const startOf = (entry) => entry.started_at ?? entry.time;
+
+/** @param {AuditEntry} entry */
+function detailText({ action, object, detail, target, keys = [], more_keys, former = {} }) {
+  const changes = keys.map((key) => (Object.hasOwn(former, key) ? `${key} (was ${former[key] || "unset"})` : key));
+  return [
+    action === "rename" ? `${object.split("/").at(-1)} to ${detail ?? ""}` : detail,
+    target && `${action === "move" ? "to" : "on"} ${target}`,
+    ...changes,
+    more_keys && `${more_keys} more`,
+  ]
+    .filter(Boolean)
+    .join(", ");
+}
+
+/** @param {AuditEntry} entry */
+function resultCell(entry) {
+  const seconds = (Date.parse(entry.time) - Date.parse(startOf(entry))) / 1000;
+  const tookLong = entry.result !== "started" && seconds >= longSeconds;
+  return [badge(entry.result), entry.reason && ` ${entry.reason}`, tookLong && ` after ${duration(seconds)}`];
+}
 
 /** @type {(rows: AuditEntry[], empty: string, ...columns: (Column<AuditEntry> | false)[]) => import("../core/html.js").Content} */
 export const auditTable = (rows, empty, ...columns) =>
@@ -44,23 +77,24 @@ export const auditTable = (rows, empty, ...columns) =>
     sort: "-Time",
     empty,
     columns: [
-      { name: "Time", value: (entry) => Date.parse(entry.time), cell: (entry) => html`<time>${date(entry.time)}</time>` },
-      { name: "User", value: (entry) => entry.user },
+      { name: "Time", value: (entry) => Date.parse(startOf(entry)), cell: (entry) => html`<time>${date(startOf(entry))}</time>` },
+      { name: "User", kind: "text", value: (entry) => [entry.user, entry.address].filter(Boolean).join(" from ") },
       ...columns,
-      {
-        name: "Detail",
-        kind: "text",
-        value: (e) => [e.detail, ...(e.keys ?? []), e.more_keys && `${e.more_keys} more`].filter(Boolean).join(", "),
-      },
-      { name: "Result", value: (entry) => entry.result, cell: (entry) => [badge(entry.result), entry.reason && ` ${entry.reason}`] },
+      { name: "Detail", kind: "text", value: detailText },
+      { name: "Result", value: (entry) => entry.result, cell: resultCell },
     ],
   });
 
+/** @param {{object: string, project?: string}} named */
+const objectText = ({ object, project = "default" }) => (project === "default" ? object : `${object} in ${project}`);
+
 /** @param {AuditEntry} entry */
-function objectCell({ object, project = "default" }) {
+function objectCell(entry) {
+  const { object, project } = latestOf(entry);
   const [collection, name, ...rest] = object.split("/");
-  if (collection === "instances" && name) return html`${containerLink({ project, name })} ${rest.join("/")}`;
-  return project === "default" ? object : `${object} in ${project}`;
+  const former = entry.latest_object && ` (then ${objectText(entry)})`;
+  if (collection !== "instances" || !name || entry.deleted) return [objectText({ object, project }), former];
+  return [containerLink({ project, name }), ` ${rest.join("/")}`, former];
 }
 
 /** @param {Log} loadedLog */
@@ -71,7 +105,12 @@ function matchingEntries({ entries }) {
     entries.filter((entry) => Date.parse(entry.time) >= since && (!query.get("result") || entry.result === query.get("result"))),
     entries.length > 0 ? "Nothing matches the filter." : "The audit log is empty.",
     { name: "Action", value: (entry) => actionText(entry) },
-    { name: "Object", kind: "text", value: (entry) => `${entry.object} ${entry.project ?? ""}`, cell: objectCell },
+    {
+      name: "Object",
+      kind: "text",
+      value: (entry) => [latestOf(entry), entry].map(({ object, project = "" }) => `${object} ${project}`).join(" "),
+      cell: objectCell,
+    },
     isClustered() && { name: "Member", value: (entry) => entry.member },
   );
 }

@@ -9,7 +9,7 @@ import * as sources from "../../core/sources.js";
 import { containersOf } from "../../core/tasks.js";
 import { commandBox } from "../../widgets/action.js";
 import { card, loaded, note } from "../../widgets/parts.js";
-import { actionText, auditTable } from "../audit.js";
+import { actionText, auditTable, latestOf } from "../audit.js";
 import { operationTable } from "../operations.js";
 
 /** @import {Identity} from "../../core/containers.js" */
@@ -20,9 +20,16 @@ const auditSource = (c) => ({
   key: `audit of ${containerKey(c)}`,
   seconds: 15,
   async load() {
+    const pattern = `^instances/${c.name}(/.*)?$`;
     /** @type {{entries: AuditEntry[] | null}} */
-    const { entries } = await get(path`/internal/cluster/log?filter=${`object eq ^instances/${c.name}(/.*)?$`}`);
-    return (entries ?? []).filter((entry) => (entry.project || "default") === c.project);
+    const { entries } = await get(path`/internal/cluster/log?filter=${`object eq ${pattern} or latest_object eq ${pattern}`}`);
+    return (entries ?? []).filter((entry) => {
+      const { object, project } = latestOf(entry);
+      const [, name, part] = object.split("/");
+      // Without an ID, the deleted object may be a part of this container, such as a snapshot.
+      const isOfNamesake = entry.deleted && (entry.instance_id || !part);
+      return project === c.project && name === c.name && !isOfNamesake;
+    });
   },
 });
 
