@@ -287,6 +287,7 @@ var mayCall = map[string]Callers{
 	"POST /internal/replication/scrub":              Member,
 	"POST /internal/replication/readiness":          Member,
 	"POST /internal/moves/switch":                   Member,
+	"POST /internal/instances/profile-trial":        Member,
 	"GET /internal/instances/adapt":                 Member,
 	"POST /internal/instances/profile-disks":        Member,
 	"POST /1.0/images":                              trusted,

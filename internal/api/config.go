@@ -259,7 +259,8 @@ type Entities interface {
 	NetworkLeases(ctx context.Context, project, name string) ([]api.NetworkLease, error)
 
 	CreateProfile(ctx context.Context, project string, post api.ProfilesPost, by *api.EventRequestor) error
-	UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error), by *api.EventRequestor) error
+	UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error),
+		try func(*raftstore.View, *state.Profile) error, by *api.EventRequestor) error
 	RenameProfile(ctx context.Context, project, name, newName string, by *api.EventRequestor) error
 	DeleteProfile(ctx context.Context, project, name string, by *api.EventRequestor) error
 

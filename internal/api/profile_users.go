@@ -5,79 +5,118 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/config/support"
 	"incusd/internal/peer"
+	"incusd/internal/raftstore"
 	"incusd/internal/state"
 	"incusd/internal/workload/instances"
 )
 
-// applyProfile is where a member applies a changed profile to its running containers.
-var applyProfile = peer.Get[map[string]string]("/internal/instances/adapt")
-
-const (
-	// applyProfileTimeout is how long the client waits for that. The work continues afterwards.
-	applyProfileTimeout = 40 * time.Second
+// The change of a profile is tried on its running containers, and stored only if none refuses. In either case, the containers then get
+// the stored profile. The replies of both endpoints have the failures by instance ID.
+var (
+	// tryProfile is where a member tries a change on its running containers. A member of 0.5.0 lacks it.
+	tryProfile = peer.Post[state.Profile, map[string]string]("/internal/instances/profile-trial")
+	// applyProfile is where a member applies a stored profile to its running containers.
+	applyProfile = peer.Get[map[string]string]("/internal/instances/adapt")
 )
 
-// applyProfile waits until all online members have applied a changed profile to their running containers. It fails if
-// some cannot take it; the profile stays changed, and their members retry.
-func (s *Server) applyProfile(c *call, project, profile string) error {
-	view, err := s.cfg.Store.Read(c.Context())
-	if err != nil {
-		return err
+const (
+	// applyProfileTimeout is how long the client waits for that, and endTrialTimeout how long after a refusal. The work continues afterwards.
+	applyProfileTimeout = 40 * time.Second
+	endTrialTimeout     = 20 * time.Second
+	// tryProfileTimeout leaves a member the time to reply after its own timeout.
+	tryProfileTimeout = instances.TrialTimeout + 2*time.Second
+)
+
+// ownersOfUsers returns the members that have running instances with a profile.
+func ownersOfUsers(view *raftstore.View, p *state.Profile) []*state.Member {
+	isOwner := collect.Set(collect.Map(view.RunningWith(p), func(i *state.Instance) string { return i.MemberID }))
+	return collect.Filter(view.Members(), func(m *state.Member) bool { return isOwner[m.ID] })
+}
+
+// tryProfile fails if a running container refuses the change of a profile. A member that does not answer prevents no change.
+func (s *Server) tryProfile(c *call, view *raftstore.View, next *state.Profile) error {
+	if !c.caller.isStillAuthorized(view, s.cfg.Now()) { // the command would check that too late
+		return errRevoked()
 	}
-	owner := view.Owner(project, state.ProjectFeatureProfiles)
-	owners := map[string]bool{} // members
-	for _, i := range view.Instances("") {
-		if i.Running && slices.Contains(i.Profiles, profile) && view.Owner(i.Project, state.ProjectFeatureProfiles) == owner {
-			owners[i.MemberID] = true
-		}
-	}
-	ctx, cancel := context.WithTimeout(c.Context(), applyProfileTimeout)
+	ctx, cancel := context.WithTimeout(c.Context(), tryProfileTimeout)
 	defer cancel()
-	failed := map[string]string{}
-	var here sync.WaitGroup
-	here.Go(func() {
-		if owners[s.cfg.Store.ID()] {
-			failed, err = s.cfg.Instances.ApplyProfile(ctx, owner, profile)
+	local := func() (map[string]string, error) { return s.cfg.Instances.TryProfile(ctx, next) }
+	refusals := map[string]string{}
+	var silent []string
+	for _, result := range tryProfile.CallEach(ctx, s.cfg.Peer, ownersOfUsers(view, next), *next, s.cfg.Store.ID(), local) {
+		maps.Copy(refusals, result.Value)
+		if result.Err != nil {
+			silent = append(silent, fmt.Sprintf("the change was not tried on the containers of %s, which get it later", result.Member.Name))
 		}
-	})
-	others := slices.DeleteFunc(s.online(view), func(m *state.Member) bool { return !owners[m.ID] })
-	query := url.Values{"project": {owner}, "profile": {profile}}
-	answers := askWithin(ctx, s, applyProfileTimeout, others, applyProfile.With("?"+query.Encode()))
-	here.Wait()
-	if err != nil {
-		return err
 	}
-	for _, theirs := range answers {
-		maps.Copy(failed, theirs)
-	}
-	reported := len(failed)
-	maps.DeleteFunc(failed, func(_, why string) bool { return why == instances.ProfilePending })
-	if pending := reported - len(failed); pending > 0 {
-		support.Warn(c.Context(), []string{fmt.Sprintf("the profile is saved, and is still being applied to %d of its instances", pending)})
-	}
-	if len(failed) == 0 {
+	if len(refusals) == 0 {
+		support.Warn(c.Context(), silent)
 		return nil
 	}
-	var text strings.Builder
-	text.WriteString("The following instances failed to update (profile change still saved):")
-	for _, i := range view.Instances("") {
-		switch why := failed[i.ID]; {
+	return api.Errorf(api.EntityFailed, "The following instances failed to update (profile change not saved):\n - %s",
+		strings.Join(s.describeFailures(c, refusals), "\n - ")).
+		WithHint("choose another value; or first stop these instances, or give them their own key or device")
+}
+
+// endTrial returns the containers to the stored profile, also if the client has gone. Otherwise their reconcilers do that later.
+func (s *Server) endTrial(c *call, p *state.Profile) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Context()), endTrialTimeout)
+	defer cancel()
+	s.applyProfile(ctx, p)
+}
+
+// applyProfile waits until the members that answer have applied a stored profile to their running containers. It returns the failures,
+// which those members retry.
+func (s *Server) applyProfile(ctx context.Context, p *state.Profile) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, applyProfileTimeout)
+	defer cancel()
+	local := func() (map[string]string, error) { return s.cfg.Instances.ApplyProfile(ctx, p.Project, p.Name) }
+	endpoint := applyProfile.With("?" + url.Values{"project": {p.Project}, "profile": {p.Name}}.Encode())
+	failures := map[string]string{}
+	for _, result := range endpoint.CallEach(ctx, s.cfg.Peer, ownersOfUsers(s.cfg.Store.Local(), p), peer.None{}, s.cfg.Store.ID(), local) {
+		maps.Copy(failures, result.Value)
+	}
+	return failures
+}
+
+// warnAboutUsers reports the failures of applyProfile. They are no error, since an error means that the profile is unchanged.
+func (s *Server) warnAboutUsers(c *call, failures map[string]string) {
+	reported := len(failures)
+	maps.DeleteFunc(failures, func(_, why string) bool { return why == instances.ProfilePending })
+	if pending := reported - len(failures); pending > 0 {
+		support.Warn(c.Context(), []string{fmt.Sprintf("the profile is saved, and is still being applied to %d of its instances", pending)})
+	}
+	for _, line := range s.describeFailures(c, failures) {
+		masked := refusalOf(c.caller.maskHostPaths(api.Errorf(api.EntityFailed, "%s", line))).Message
+		text := fmt.Sprintf("the profile is saved, but an instance lacks a part of it, which is retried: %+.300q", masked)
+		support.Warn(c.Context(), []string{text})
+	}
+}
+
+// describeFailures returns a line for each instance, as far as the caller may see it.
+func (s *Server) describeFailures(c *call, failures map[string]string) (lines []string) {
+	for _, i := range s.cfg.Store.Local().Instances("") {
+		switch why := failures[i.ID]; {
 		case why == "":
 		case c.caller.mayUse(i.Project) != nil:
-			text.WriteString("\n - An instance of another project")
+			lines = append(lines, "An instance of another project")
 		default:
-			fmt.Fprintf(&text, "\n - Project: %s, Instance: %s: %s", i.Project, i.Name, why)
+			lines = append(lines, fmt.Sprintf("Project: %s, Instance: %s: %s", i.Project, i.Name, why))
 		}
 	}
-	return api.Errorf(api.EntityFailed, "%s", text.String()).WithHint("the update is retried; fix the profile, or mask the device in these instances: incus config device add INSTANCE DEVICE none")
+	return lines
+}
+
+// tryProfilePost tries the change of a profile on this member's running containers: POST /internal/instances/profile-trial.
+func (s *Server) tryProfilePost(c *call, next state.Profile) (map[string]string, error) {
+	return s.cfg.Instances.TryProfile(c.Context(), &next)
 }
 
 // applyProfileGet applies a profile to this member's running containers: GET /internal/instances/adapt.

@@ -64,7 +64,15 @@ func (s *Server) profilePut(c *call, _ *raftstore.View, project string) (reply, 
 		}
 		return put, s.checkProfileDisks(c, now, put)
 	}
-	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), warned, c.caller.requestor()); err != nil {
+	var tried *state.Profile
+	try := func(view *raftstore.View, next *state.Profile) error {
+		tried = next
+		return s.tryProfile(c, view, next)
+	}
+	if err := s.cfg.Entities.UpdateProfile(c.Context(), project, c.name("name"), warned, try, c.caller.requestor()); err != nil {
+		if tried != nil {
+			s.endTrial(c, tried)
+		}
 		return reply{}, err
 	}
 	if changesACLs {
@@ -72,7 +80,8 @@ func (s *Server) profilePut(c *call, _ *raftstore.View, project string) (reply, 
 			return reply{}, err
 		}
 	}
-	return empty, s.applyProfile(c, project, c.name("name"))
+	s.warnAboutUsers(c, s.applyProfile(c.Context(), tried))
+	return empty, nil
 }
 
 // profilePost renames a profile: POST /1.0/profiles/NAME.

@@ -335,6 +335,7 @@ func routeTable() []Route {
 		serve(moves.SwitchEndpoint, longRunning, (*Server).moveSwitch),
 		{"GET", pathRemoteSocket + "{id}", Member, longRunning, (*Server).remoteSocket},
 		serve(getBackups, anyMember, (*Server).memberBackupsGet),
+		serve(tryProfile, provisioning, (*Server).tryProfilePost),
 		serve(applyProfile, anyMember, (*Server).applyProfileGet),
 		serve(profileDisksEndpoint, anyMember, (*Server).profileDisksPost),
 		serve(placement.CapacityEndpoint, anyMember, (*Server).capacityGet),

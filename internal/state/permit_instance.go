@@ -144,6 +144,21 @@ func (v *View) TryProfile(next *Profile) (after *View, users []*Instance, err er
 	return after, users, err
 }
 
+// CheckProfileUpdate returns the error with which the latest tables would reject "profile.update". It names only objects that by may see.
+func (v *View) CheckProfileUpdate(update ProfileUpdate, by *api.EventRequestor) error {
+	_, err := v.simulate(func(tx *transaction) error {
+		tx.cmd.Kind, tx.cmd.Requestor = KindProfileUpdate, by
+		_, err := applyProfileUpdate(tx, &update)
+		return err
+	})
+	return err
+}
+
+// RunningWith returns the instances that have a profile, and should run.
+func (v *View) RunningWith(p *Profile) []*Instance {
+	return collect.Filter(instancesByProfile(v.txn, p), func(i *Instance) bool { return i.Running })
+}
+
 // mayDisclose reports whether the requestor may see the contents of a project or, if that is empty, of all projects.
 func (tx *readTx) mayDisclose(project string) bool {
 	if tx.cmd.Requestor == nil {

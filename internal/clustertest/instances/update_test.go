@@ -2,6 +2,7 @@ package instances_test
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -71,24 +72,22 @@ func TestProfileChangesReachRunningContainersOfAllMembers(t *testing.T) {
 		})
 		err := all[0].Do(c.Context(), "PUT", "/1.0/profiles/default",
 			profileWith(map[string]string{"b": other, "c": "/nosuch/folder"}), nil)
-		if err == nil || !strings.Contains(err.Error(), "(profile change still saved)") ||
+		if err == nil || !strings.Contains(err.Error(), "(profile change not saved)") ||
 			!strings.Contains(err.Error(), "Instance: c2: ") || strings.Contains(err.Error(), "c3") {
 			t.Errorf("a disk that is not there: %v", err)
 		}
-		if err := wantMounts(all[1], "b="+other)(); err != nil {
-			t.Error(err)
-		}
+		fixture.Must(t, wantMounts(all[1], "a="+here)())
+		lost := t.TempDir()
+		fixture.Must(t, all[0].Do(c.Context(), "PUT", "/1.0/profiles/default", profileWith(map[string]string{"b": other, "c": lost}), nil))
+		fixture.Must(t, os.Remove(lost))
 		away.MustStart()
-		c.Eventually("the one that was away has the same", wantMounts(away, "b="+other))
+		c.Eventually("the one that was away has what it can get", wantMounts(away, "b="+other))
 
 		// A profile's missing device does not block other changes.
-		patch := api.InstancePut{Config: api.ConfigMap{"limits.memory": "1GiB"}}
-		if err := all[0].Do(c.Context(), "PATCH", "/1.0/instances/c1", patch, nil); err != nil {
-			t.Error(err)
-		}
-		if got := all[0].Containers.Spec(all[0].Containers.Running()[0]).Limits.Memory; got != 1<<30 {
-			t.Errorf("c1 may use %d bytes", got)
-		}
+		patch := map[string]any{"config": api.ConfigMap{"limits.memory": "1GiB"}}
+		fixture.Must(t, all[0].Do(c.Context(), "PATCH", "/1.0/instances/c3", patch, nil))
+		fixture.Must(t, wantMemory(away, 1<<30)())
+		fixture.Must(t, all[0].Do(c.Context(), "PATCH", "/1.0/profiles/default", map[string]any{"config": api.ConfigMap{"limits.cpu": "1"}}, nil))
 		if err := all[0].Do(c.Context(), "PUT", "/1.0/profiles/default", profileWith(nil), nil); err != nil {
 			t.Error(err)
 		}

@@ -116,7 +116,7 @@ func TestVolumeDoesNotMoveFromUnderAContainerWhoseProfileHasLostIt(t *testing.T)
 		defer busy.Wait()
 		busy.Go(func() { _ = c.m2.Run(c.Context(), "POST", "/1.0/instances/c1/snapshots", api.InstanceSnapshotsPost{}) })
 		<-held.caught
-		time.AfterFunc(10*time.Second, func() { held.release <- nil })
+		time.AfterFunc(20*time.Second, func() { held.release <- nil }) // later than the profile's trial waits
 		busy.Go(func() { _ = c.m2.Do(c.Context(), "PUT", "/1.0/profiles/default", api.ProfilePut{}, nil) })
 		c.Eventually("the profile has lost the device", poll.True(func() bool {
 			profile, _ := c.m2.View().Profile(api.DefaultProject, "default")

@@ -49,8 +49,10 @@ func set(config map[string]string) map[string]string {
 	return out
 }
 
-// UpdateProfile changes a profile; see UpdatePool.
-func (s *Service) UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error), by *api.EventRequestor) error {
+// UpdateProfile changes a profile; see UpdatePool. try gets the new row once that has passed all checks, and can still refuse it.
+func (s *Service) UpdateProfile(ctx context.Context, project, name string, change func(api.Profile) (api.ProfilePut, error),
+	try func(*raftstore.View, *state.Profile) error, by *api.EventRequestor,
+) error {
 	return s.env.Modify(ctx, func(view *raftstore.View) error {
 		row, ok := view.Profile(view.Owner(project, state.ProjectFeatureProfiles), name)
 		if !ok {
@@ -75,6 +77,12 @@ func (s *Service) UpdateProfile(ctx context.Context, project, name string, chang
 			return err
 		}
 		if err := validate.ProfileChange(view.View, row, &body.Profile); err != nil {
+			return err
+		}
+		if err := view.CheckProfileUpdate(body, by); err != nil { // no container may get a forbidden device, even briefly
+			return controller.MarkStale(err)
+		}
+		if err := try(view, &body.Profile); err != nil {
 			return err
 		}
 		return controller.MarkStale(s.env.Propose(ctx, state.KindProfileUpdate, body, by))

@@ -29,12 +29,17 @@ const (
 // appliedConfig is the result of the last attempt to configure a running container.
 type appliedConfig struct {
 	digest spec.Digest
-	// failure says what the container lacks, and retry when to try again. Both are zero after a success.
+	// failure says what the container lacks, and retry when to try again. Both are zero after a success, except in a trial.
 	failure string
 	retry   time.Time
+	// beforeTrial is the digest of the stored configuration while the container has that of a trial, which ends at retry.
+	beforeTrial spec.Digest
 }
 
 func (a appliedConfig) isStale(current spec.Digest, now time.Time) bool {
+	if current == a.beforeTrial && now.Before(a.retry) {
+		return false
+	}
 	return a.digest != current || a.failure != "" && !now.Before(a.retry)
 }
 
@@ -43,22 +48,20 @@ func (a appliedConfig) isComplete(digest spec.Digest) bool {
 	return a.digest == digest && a.failure == ""
 }
 
-// ApplyProfile applies a changed profile to this member's running containers. It returns the reasons why some could not
+// ApplyProfile applies a stored profile to this member's running containers. It returns the reasons why some could not
 // take all of it, by instance ID. The reconciler retries those.
 func (s *Service) ApplyProfile(ctx context.Context, project, profile string) (map[string]string, error) {
 	view, err := s.cfg.Store.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	users := slices.DeleteFunc(view.InstancesOn(s.cfg.Store.ID()), func(i *state.Instance) bool {
-		return !i.Running || view.Owner(i.Project, state.ProjectFeatureProfiles) != project || !slices.Contains(i.Profiles, profile)
-	})
+	users := s.runningHere(view.View, &state.Profile{Project: project, Name: profile})
 	results := make([]error, len(users))
 	var group errgroup.Group
 	group.SetLimit(parallelism)
 	for n, i := range users {
 		group.Go(func() error {
-			results[n] = s.reconfigure(ctx, i.ID)
+			results[n] = s.reconfigure(ctx, i.ID, profileWait, func(r *runner) error { return r.configureFromStore(ctx) })
 			return nil
 		})
 	}
@@ -72,9 +75,14 @@ func (s *Service) ApplyProfile(ctx context.Context, project, profile string) (ma
 	return failures, nil
 }
 
-// reconfigure applies the current row to a running container, after any request in progress other than a copy.
-func (s *Service) reconfigure(ctx context.Context, id string) error {
-	waiting, cancel := context.WithTimeout(ctx, profileWait)
+// runningHere returns the instances of this member that have a profile, and should run.
+func (h *host) runningHere(view *state.View, p *state.Profile) []*state.Instance {
+	return slices.DeleteFunc(view.RunningWith(p), func(i *state.Instance) bool { return i.MemberID != h.cfg.Store.ID() })
+}
+
+// reconfigure calls change for a running container, after any request in progress other than a copy.
+func (s *Service) reconfigure(ctx context.Context, id string, timeout time.Duration, change func(*runner) error) error {
+	waiting, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var busy *operation
 	op := newOperation(opReconcile)
@@ -90,12 +98,12 @@ func (s *Service) reconfigure(ctx context.Context, id string) error {
 	case holder.name == opCopy:
 		defer (&readLock{r: r, op: holder}).unlock()
 		defer s.locks.Lock(id)() // excludes the others that share the copy
-		return r.configureFromStore(ctx)
+		return change(r)
 	case holder != op: // it is shutting down, and gets everything at its next start
 		return nil
 	}
 	defer s.runners.release(r, nil)
-	return r.configureFromStore(ctx)
+	return change(r)
 }
 
 // configureFromStore applies the current row to the container, unless it has that already. It runs to its end even if ctx does not.
@@ -127,16 +135,21 @@ func (r *runner) configure(ctx context.Context, view *state.View, i *state.Insta
 		err = r.change(ctx, view, next, func(string) bool { return false }, missing, volatile)
 		err = errors.Join(err, r.recordVolatile(ctx, i, volatile))
 	}
-	for _, name := range slices.Sorted(maps.Keys(missing)) {
-		err = errors.Join(err, missing[name])
-	}
-	if err != nil {
+	if err = withMissing(err, missing); err != nil {
 		result.failure, result.retry = err.Error(), time.Now().Add(configRetryInterval)
 		if result.failure != r.config.failure {
 			r.cfg.Log.Warn("cannot apply the whole configuration to a container; retrying", "instance", i.Name, "project", i.Project, "err", err)
 		}
 	}
 	r.config = result
+	return err
+}
+
+// withMissing joins an error, which may be nil, with the reasons for the missing devices.
+func withMissing(err error, missing runtime.Missing) error {
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		err = errors.Join(err, missing[name])
+	}
 	return err
 }
 
@@ -161,7 +174,7 @@ func (r *runner) change(ctx context.Context, view *state.View, i *state.Instance
 	if err != nil {
 		return err
 	}
-	// A limit that is already stored, as by a profile, cannot be refused, and the project counts on it.
+	// A limit that is already stored, as by a profile that was not tried here, cannot be refused, and the project counts on it.
 	if p, ok := view.Project(i.Project); ok && p.Config["limits.memory"] != "" {
 		container.ForceMemory = !required("")
 	}

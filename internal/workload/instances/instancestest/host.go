@@ -313,13 +313,20 @@ func (m *Host) Kill(ctx context.Context, name string) error {
 	return nil
 }
 
-// Change records a container's new Spec. Missing devices keep their previous state.
-func (m *Host) Change(_ context.Context, s runtime.Spec, _ func(string) bool, missing runtime.Missing, _ runtime.Plugs) error {
+// Change records a container's new Spec. Missing devices keep their previous state. It refuses a new memory limit below the usage.
+func (m *Host) Change(_ context.Context, s runtime.Spec, must func(string) bool, missing runtime.Missing, _ runtime.Plugs) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c, ok := m.containers[s.Name]
 	if !ok || c.status == api.Stopped {
 		return fmt.Errorf("%s does not run", s.Name)
+	}
+	if limit := s.Limits.Memory; limit != c.spec.Limits.Memory && limit > 0 && limit < m.memory && !s.ForceMemory {
+		err := errors.New("the container uses more memory than the new limit")
+		if must("") {
+			return err
+		}
+		missing[""], s.Limits = err, c.spec.Limits
 	}
 	isMissing := func(mount runtime.Mount) bool { return missing[mount.Device] != nil }
 	kept := slices.DeleteFunc(slices.Clone(c.spec.Mounts), func(mount runtime.Mount) bool { return !isMissing(mount) })
