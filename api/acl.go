@@ -56,6 +56,18 @@ type NetworkACLsPost struct {
 	NetworkACLPut  `yaml:",inline"`
 }
 
+// InstanceACLsPost is the body of POST /1.0/instances/NAME/acls, which creates a network ACL and attaches it to a NIC in one step.
+// If it is the NIC's first ACL, a direction without an allow rule gets one for all traffic. Incus does not have this call.
+type InstanceACLsPost struct {
+	// Name is that of the new ACL, and Device that of the NIC. A NIC from a profile is overridden.
+	Name    string           `json:"name" yaml:"name"`
+	Device  string           `json:"device" yaml:"device"`
+	Egress  []NetworkACLRule `json:"egress,omitempty" yaml:"egress,omitempty"`
+	Ingress []NetworkACLRule `json:"ingress,omitempty" yaml:"ingress,omitempty"`
+	// ClosePorts permits a first ACL to close published ports for which it has no allow rule.
+	ClosePorts bool `json:"close_ports,omitempty" yaml:"close_ports,omitempty"`
+}
+
 // NetworkACL is a named set of rules that filter the traffic of NICs. Ingress is towards the instance.
 type NetworkACL struct {
 	NetworkACLPost `yaml:",inline"`

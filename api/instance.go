@@ -106,6 +106,9 @@ type InstancePost struct {
 	// Live asks to keep the runtime state of a running container, which is refused. Refresh permits restarting it instead.
 	Live    bool `json:"live,omitempty" yaml:"live,omitempty"`
 	Refresh bool `json:"refresh,omitempty" yaml:"refresh,omitempty"`
+	// Restart permits the rename of a running container, which is shut down and started again. If the rename or the start fails, it
+	// is started under its former name. Incus does not have this field.
+	Restart bool `json:"restart,omitempty" yaml:"restart,omitempty"`
 	// InstanceOnly leaves out the snapshots.
 	InstanceOnly bool   `json:"instance_only,omitempty" yaml:"instance_only,omitempty"`
 	Pool         string `json:"pool,omitempty" yaml:"pool,omitempty"`

@@ -117,6 +117,9 @@ var extensions = [][]string{
 	{ // Disks that deny setuid files, which Incus does not have.
 		ExtensionDiskSetuid,
 	},
+	{ // InstancePost.Restart and InstanceACLsPost, which Incus does not have.
+		"instance_rename_restart", "instance_acls",
+	},
 	{ // Health checks, which Incus does not have.
 		"instance_healthcheck",
 	},

@@ -115,6 +115,16 @@ func (c *Client) RenameInstance(ctx context.Context, name, newName string) (*api
 	return c.begin(ctx, http.MethodPost, api.InstancePost{Name: newName}, "", "instances", name)
 }
 
+// RenameRunningInstance is RenameInstance that restarts the instance if it runs; see api.InstancePost.Restart.
+func (c *Client) RenameRunningInstance(ctx context.Context, name, newName string) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, api.InstancePost{Name: newName, Restart: true}, "", "instances", name)
+}
+
+// CreateInstanceACL returns the operation that creates a network ACL and attaches it to a NIC of an instance.
+func (c *Client) CreateInstanceACL(ctx context.Context, name string, post api.InstanceACLsPost) (*api.Operation, error) {
+	return c.begin(ctx, http.MethodPost, post, "", "instances", name, "acls")
+}
+
 // MoveInstance returns the operation that moves an instance to the client's target, or to the pool or project of post.
 func (c *Client) MoveInstance(ctx context.Context, name string, post api.InstancePost) (*api.Operation, error) {
 	post.Migration = true

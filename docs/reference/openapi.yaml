@@ -2926,6 +2926,41 @@ paths:
                           $ref: '#/components/schemas/AccessEntry'
         default:
           $ref: '#/components/responses/Error'
+  /1.0/instances/{name}/acls:
+    post:
+      operationId: instances_name_acls_post
+      tags: [instances]
+      summary: Create a network ACL, and attach it to a NIC
+      description: 'Access: trusted clients; a restricted client only within its projects.'
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema: {type: string}
+        - name: project
+          in: query
+          description: Project name. The default is `default`.
+          schema: {type: string}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/InstanceACLsPost'
+      responses:
+        "202":
+          description: A background operation was started.
+          headers:
+            Location:
+              description: URL of the object.
+              required: true
+              schema: {type: string}
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/AsyncResponse'
+        default:
+          $ref: '#/components/responses/Error'
   /1.0/instances/{name}/backups:
     get:
       operationId: instances_name_backups_get
@@ -10747,6 +10782,28 @@ components:
           format: int64
         type:
           type: string
+    InstanceACLsPost:
+      description: InstanceACLsPost is the body of POST /1.0/instances/NAME/acls, which creates a network ACL and attaches it to a NIC in one step. If it is the NIC's first ACL, a direction without an allow rule gets one for all traffic. Incus does not have this call.
+      type: object
+      properties:
+        close_ports:
+          description: '`close_ports` permits a first ACL to close published ports for which it has no allow rule.'
+          type: boolean
+        device:
+          type: string
+        egress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        ingress:
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NetworkACLRule'
+        name:
+          description: '`name` is that of the new ACL, and `device` that of the NIC. A NIC from a profile is overridden.'
+          type: string
     InstanceBackup:
       description: InstanceBackup is an archive of an instance that its member stores.
       type: object
@@ -11060,6 +11117,9 @@ components:
         project:
           type: string
         refresh:
+          type: boolean
+        restart:
+          description: '`restart` permits the rename of a running container, which is shut down and started again. If the rename or the start fails, it is started under its former name. Incus does not have this field.'
           type: boolean
     InstancePut:
       description: InstancePut is the writable part of an instance.

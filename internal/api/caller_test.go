@@ -209,6 +209,7 @@ var mayCall = map[string]Callers{
 	"GET /1.0/diverged-copies/{id}":                                                 trusted,
 	"POST /1.0/diverged-copies/{id}":                                                trusted,
 	"DELETE /1.0/diverged-copies/{id}":                                              trusted,
+	"POST /1.0/instances/{name}/acls":                                               trusted,
 	"POST /1.0/instances/{name}/rebuild":                                            trusted,
 	"POST /1.0/instances/{name}/update":                                             trusted,
 	"POST /1.0/instances/{name}/persist":                                            trusted,

@@ -330,11 +330,17 @@ type fixture struct {
 // newFixture returns a standalone server.
 func newFixture(t testing.TB) *fixture {
 	t.Helper()
+	return newFixtureOfFormat(t, state.CommandVersion)
+}
+
+// newFixtureOfFormat is newFixture with a store format.
+func newFixtureOfFormat(t testing.TB, format int) *fixture {
+	t.Helper()
 	b := bedOn(t, &fakeStore{fakeLog: &fakeLog{tables: state.New()}, id: uuid.NewString()})
 	b.store.leader = b.store.id
 	b.mustPropose(state.KindClusterInit, state.ClusterInit{ClusterID: uuid.NewString(), Member: state.Member{
 		ID: b.store.id, Number: 1, Name: "none", Certificate: string(b.own.CertPEM), Fingerprint: b.own.Fingerprint(), Architecture: "x86_64",
-		CommandVersion: state.CommandVersion, State: state.MemberActive, Role: state.RoleVoter, FailureDomain: "default", Groups: []string{"default"},
+		CommandVersion: format, State: state.MemberActive, Role: state.RoleVoter, FailureDomain: "default", Groups: []string{"default"},
 	}})
 	b.setServers()
 	return b

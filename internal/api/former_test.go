@@ -136,6 +136,7 @@ func uses(t *testing.T) map[string]useOf {
 		"POST /1.0/instances/{name}":                               {"/1.0/instances/c1", `{"name":"c9"}`, false},
 		"DELETE /1.0/instances/{name}":                             {"/1.0/instances/c1", "", false},
 		"DELETE /1.0/instances/{name}/record":                      {"/1.0/instances/c1/record", "", false},
+		"POST /1.0/instances/{name}/acls":                          {"/1.0/instances/c1/acls", `{"name":"new","device":"eth0"}`, false},
 		"POST /1.0/instances/{name}/rebuild":                       {"/1.0/instances/c1/rebuild", `{"source":{"type":"none"}}`, false},
 		"POST /1.0/instances/{name}/update":                        {"/1.0/instances/c1/update", `{"source":{"type":"image","alias":"a/1"}}`, false},
 		"POST /1.0/instances/{name}/persist":                       {"/1.0/instances/c1/persist", `{"devices":{"d":{"type":"disk","pool":"local","source":"v","path":"/d"}}}`, false},
@@ -338,6 +339,9 @@ func TestFormerAdministratorChangesNothingByAnyRoute(t *testing.T) {
 			}
 			if name == "POST /1.0/instances/{name}/update" || name == "POST /1.0/instances/{name}/persist" {
 				b.mustPropose(state.KindInstancePower, state.InstancePower{ID: "id-c1", Config: map[string]string{api.ApplicationKey: "true"}})
+			}
+			if name == "POST /1.0/instances/{name}/acls" {
+				b.send("PATCH", "/1.0/instances/c1", `{"devices":{"eth0":{"type":"nic","network":"br0"}}}`, http.StatusOK)
 			}
 			if name == "POST "+pathVolume+"/rebuild" { // the volume v has a snapshot
 				b.send("POST", "/1.0/storage-pools/local/volumes/custom", `{"name":"plain"}`, http.StatusOK)

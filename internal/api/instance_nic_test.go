@@ -154,3 +154,12 @@ func TestLeasesHaveTheAddressesOfInstances(t *testing.T) {
 		t.Errorf("%+v", found)
 	}
 }
+
+func TestNewInstanceRequestsAreNotForwardedToAnOlderMember(t *testing.T) {
+	b := newFixtureOfFormat(t, state.MinCommandVersion)
+	for path, body := range map[string]string{"/c1": `{"name":"c2","restart":true}`, "/c1/acls": `{"name":"a","device":"eth0"}`} {
+		w := b.do(request{method: "POST", path: "/1.0/instances" + path, body: body})
+		wantRefusal(t, w, api.AsError(api.UpgradeUnfinished).Status(), api.UpgradeUnfinished, "store format 6")
+	}
+	b.send("POST", "/1.0/instances/c1", `{"name":"c2"}`, http.StatusNotFound)
+}

@@ -150,8 +150,13 @@ func (s *Server) instancePut(c *call, view *raftstore.View, i *state.Instance) (
 	return s.runTask("Updating instance", task, i)
 }
 
+func asksForRestart(c *call) bool { return peekBody[api.InstancePost](c).Restart }
+
 // instancePost renames an instance: POST /1.0/instances/NAME.
 func (s *Server) instancePost(c *call, view *raftstore.View, i *state.Instance, post api.InstancePost) (reply, error) {
+	if post.Migration && post.Restart {
+		return reply{}, api.Errorf(api.BadRequest, `Only a rename has "restart"`).WithHint(`set "refresh" to move a running instance`)
+	}
 	if post.Migration {
 		return s.instanceMove(c, view, i, post)
 	}

@@ -8,8 +8,23 @@ import (
 	"incusd/api"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
+	"incusd/internal/state"
 	"incusd/internal/workload/entities"
 )
+
+// instanceACLsPost creates a network ACL, and attaches it to a NIC: POST /1.0/instances/NAME/acls.
+func (s *Server) instanceACLsPost(c *call, view *raftstore.View, i *state.Instance, post api.InstanceACLsPost) (reply, error) {
+	if err := c.caller.mayUse(view.Owner(i.Project, state.ProjectFeatureNetworks)); err != nil { // before an error can name an ACL
+		return reply{}, api.AsError(err).WithHint("that project owns the network ACLs; ask an administrator to create one")
+	}
+	task, err := s.cfg.Instances.PrepareCreateACL(view.View, i, post, c.caller.requestor())
+	if err != nil {
+		return reply{}, err
+	}
+	_, devices := view.Expand(i)
+	warnAboutFilters(c, view.View, view.BridgeOf(i.Project, devices[post.Device]))
+	return s.runTask("Updating instance", task, i)
+}
 
 // aclLogGet returns the log of a network ACL, with one entry per line: GET /1.0/network-acls/NAME/log. A restricted client gets
 // only the packets of its own projects' instances.

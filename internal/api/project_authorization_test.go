@@ -74,6 +74,7 @@ var ofProjects = map[string]string{
 	"PATCH /1.0/instances/{name}":             "own",
 	"POST /1.0/instances/{name}":              "own",
 	"DELETE /1.0/instances/{name}":            "own",
+	"POST /1.0/instances/{name}/acls":         "own",
 	"POST /1.0/instances/{name}/rebuild":      "own",
 	"POST /1.0/instances/{name}/update":       "own",
 	"POST /1.0/instances/{name}/persist":      "own",

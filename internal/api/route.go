@@ -8,6 +8,7 @@ import (
 
 	"incusd/internal/doctor"
 	"incusd/internal/doctor/history"
+	"incusd/internal/state"
 	"incusd/internal/workload/acls"
 	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/guard"
@@ -251,11 +252,14 @@ func routeTable() []Route {
 		{"GET", "/1.0/instances/{name}", trusted, anyMember, onInstance((*Server).instanceGet)},
 		{"PUT", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instancePut))},
 		{"PATCH", "/1.0/instances/{name}", trusted, provisioning, confirmed(forwardToOwner((*Server).instancePut))},
-		{"POST", "/1.0/instances/{name}", trusted, anyMember, orSendInstance(confirmed(forwardToOwner(andBody((*Server).instancePost))))},
+		{"POST", "/1.0/instances/{name}", trusted, anyMember,
+			orSendInstance(confirmed(withFeature(state.FeatureRenameRestart, asksForRestart, forwardToOwner(andBody((*Server).instancePost)))))},
 		{"DELETE", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceDelete))},
 		{"POST", "/1.0/instances/{name}/rebuild", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceRebuild)))},
 		{"POST", "/1.0/instances/{name}/update", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceImageUpdate)))},
 		{"POST", "/1.0/instances/{name}/persist", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instancePersist)))},
+		{"POST", "/1.0/instances/{name}/acls", trusted, anyMember,
+			confirmed(withFeature(state.FeatureInstanceACLs, nil, forwardToOwner(andBody((*Server).instanceACLsPost))))},
 		{"GET", "/1.0/instances/{name}/replica", trusted, anyMember, onInstance((*Server).replicaGet)},
 		{"POST", "/1.0/instances/{name}/replica", trusted, anyMember, confirmed((*Server).replicaPost)},
 		{"GET", "/1.0/instances/{name}/snapshots", trusted, anyMember, onInstance((*Server).instanceSnapshotsGet)},

@@ -183,7 +183,7 @@ func (s shop) wantNoUse(name string) {
 	for _, call := range []string{
 		"POST /exec", "POST /console", "GET /console", "POST /signal", "GET /sftp", "GET /files", "POST /files", "DELETE /files",
 		"PUT /metadata", "POST /metadata/templates", "GET /logs/exec-output", "POST /rebuild", "POST /update", "POST /persist",
-		"POST /port-forward", "POST ",
+		"POST /port-forward", "POST /acls", "POST ",
 	} {
 		method, rest, _ := strings.Cut(call, " ")
 		s.want(refusal, method, path+rest, "{}")
@@ -440,5 +440,33 @@ func TestEventsNameNoOtherClientOrProject(t *testing.T) {
 		if strings.Contains(got, "secret") || !strings.Contains(got, "kept") {
 			t.Errorf("the client gets %s", got)
 		}
+	}
+}
+
+func TestNewACLOfANICNeedsThePermissionsOfBothChanges(t *testing.T) {
+	s := newShop(t, true)
+	s.send("POST", "/1.0/network-acls", `{"name":"shopnet"}`, 201)
+	s.send("POST", "/1.0/networks", `{"name":"br0","config":{"security.acls":"shopnet"}}`, 201)
+	s.set("restricted.networks.access", "br0")
+	s.admin("PATCH", "/1.0/profiles/default", `{"devices":{"eth0":{"type":"nic","network":"br0"}}}`)
+	const path, body = "/1.0/instances/plain/acls", `{"name":"own","device":"eth0"}`
+
+	refusal := s.try(nil, "POST", path, body)
+	for _, text := range []string{"not allowed in project", `the network's ACL \"shopnet\"`, "restricted.networks.acls=own"} {
+		if !strings.Contains(refusal, text) {
+			t.Errorf("the refusal lacks %q: %s", text, refusal)
+		}
+	}
+	s.set("restricted.networks.acls", "own")
+	s.want(`permission for project \"default\"`, "POST", path, body)
+	s.cert = s.trustClient(true, "default")
+	s.want(`permission for project \"shop\"`, "POST", path, body)
+	s.send("GET", "/1.0/network-acls/own", "", http.StatusNotFound)
+
+	s.cert = s.trustClient(true, "default", "shop")
+	s.want("", "POST", path, body)
+	nic := get[api.Instance](s.fixture, "/1.0/instances/plain?project=shop").Devices["eth0"]
+	if nic["security.acls"] != "own" || nic["network"] != "br0" {
+		t.Errorf("the NIC is %v", nic)
 	}
 }

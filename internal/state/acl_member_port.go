@@ -57,6 +57,8 @@ type bypassFinder struct {
 	view    *View
 	hosts   func() []*Member
 	subnets func() []natSubnet
+	// withFloating makes cluster-wide forwards count as memberPorts, although they bypass no rule.
+	withFloating bool
 	// targets caches the results of targetsOn by network ID.
 	targets map[string]map[netip.Addr][]forwardedService
 	// configured caches the addresses of isConfigured by member ID.
@@ -176,7 +178,7 @@ func (f *bypassFinder) targetsOn(bridge *Entity) map[netip.Addr][]forwardedServi
 	}
 	targets := map[netip.Addr][]forwardedService{}
 	for _, forward := range f.view.Forwards(bridge.ID) {
-		if forward.MemberID == "" {
+		if forward.MemberID == "" && !f.withFloating {
 			continue
 		}
 		for _, service := range forward.services() {

@@ -277,3 +277,15 @@ func TestFirstACLCannotActivateAStoredKeyBesideAMacvlanNIC(t *testing.T) {
 	w.must(KindInstanceDelete, InstanceDelete{ID: "i1"})
 	w.createACL("web")
 }
+
+func TestNewACLOfAnInstanceNeedsAccessToTheProjectOfTheACL(t *testing.T) {
+	w := newAuthorizedCluster(t)
+	w.by = &api.EventRequestor{Protocol: "tls", Username: "web"}
+	w.says(api.NotAuthorized, `User does not have permission for project "default"`, KindInstanceACL, InstanceACL{ACL: aclOf("own")})
+
+	w.by = nil
+	w.refused(api.NotFound, KindInstanceACL, InstanceACL{ACL: aclOf("own"), Update: InstanceUpdate{ID: "nosuch"}})
+	if _, ok := w.s.View().ACL("default", "own"); ok {
+		t.Error("the ACL is left")
+	}
+}

@@ -19,7 +19,7 @@ var commands = byKind(
 	removalCommands, renameCommands, replicationCleanupCommands, replicationCommands, replicationPromoteCommands,
 	replicationReadinessCommands, replicationRoundCommands, replicationUndoCommands, replicationVerifyCommands,
 	rotationCommands, snapshotCommands, tokenCommands, upgradeCommands, warningCommands,
-	isolationCommands, objectCommands(), instanceImageUpdateCommands,
+	isolationCommands, objectCommands(), instanceACLCommands, instanceImageUpdateCommands,
 	missingDataCommands, volumeReplaceCommands, poolRedefineCommands, lineageCommands, lossCommands,
 	backupRepositoryCommands, backupStatusCommands, backupWindowCommands, rolloutCommands, meshCommands, electionCommands,
 	joinImportCommands,

@@ -101,6 +101,7 @@ const (
 	FeatureFollowedTargets   Feature = 6 // a forward follows the new address of its target on an overlay, and prevents one on a bridge
 	FeatureFreeTexts         Feature = 6 // no retained request has the text of a rejection
 	FeatureFreshAllocations  Feature = 6 // the usage of an instance that is being deleted follows the deletion of its profile
+	FeatureInstanceACLs      Feature = 6 // one command creates an ACL and attaches it
 	FeatureIntent            Feature = 6 // an instance whose start has failed stays wanted in a failover, and a move keeps a crash
 	FeatureInterimRounds     Feature = 6 // the holder gets rounds while the next holder receives its first one
 	FeatureInvitationExpiry  Feature = 6 // a certificate add token without an expiry gets one
@@ -109,6 +110,7 @@ const (
 	FeatureKills             Feature = 6 // a rollout may kill, and records its kills; a tenant may set boot.host_shutdown_timeout
 	FeatureLeasedTargets     Feature = 6 // the target of a forward is reserved for its project also if it is a DHCP lease
 	FeatureRelayCheck        Feature = 6 // no proxy device, and no forward of one member, can bypass a rule on the client's address
+	FeatureRenameRestart     Feature = 6 // InstanceRename.Restart
 	FeatureRevocations       Feature = 6 // revocations are counted, so that they are backed up at once
 	FeatureRoutedForwards    Feature = 6 // the key redundant_route; beside an overlay, HostAddresses.Subnets has all subnets
 	FeatureScheduledParts    Feature = 6 // scheduled snapshots include volumes, and stay scheduled in a recovery

@@ -200,14 +200,19 @@ type InstanceRename struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation,omitempty"`
 	Name       string `json:"name"`
+	// Restart permits an instance that should run: the owner has stopped its container, and starts it again. Command version 6
+	// introduced it.
+	Restart bool `json:"restart,omitempty"`
 }
+
+func (b *InstanceRename) requires() Feature { return requiredIf(b.Restart, FeatureRenameRestart) }
 
 func applyInstanceRename(tx *transaction, b *InstanceRename) (any, error) {
 	i, err := tx.ownedInstance(b.ID, b.Generation)
 	if err != nil {
 		return nil, err
 	}
-	if i.Running {
+	if i.Running && !b.Restart {
 		return nil, badRequest("Renaming of running instance not allowed")
 	}
 	if err := cmp.Or(checkNotMoving(tx.Txn, i.ID), tx.checkInstanceName(i.Project, b.Name)); err != nil {

@@ -78,7 +78,11 @@ func TestHintsSolveCommonErrors(t *testing.T) {
 			command: "incus exec web -- true", says: "not running", verb: "start",
 		},
 		mistake{prepare: "incus pause web", command: "incus exec web -- true", says: "frozen", verb: "resume"},
-		mistake{prepare: "incus launch tiny a", command: "incus rename a b", says: "running", verb: "stop"},
+		mistake{
+			prepare: "incus launch tiny old", command: "incus rename old a", says: "running", verb: "rename",
+			then: "incus exec a -- true",
+		},
+		mistake{command: "incus rename a b", says: "running", verb: "stop"},
 		mistake{command: "incus create tiny b", says: "already exists", verb: "rename", fills: []string{"NEW-NAME", "c"}},
 		mistake{prepare: "incus config set c security.protection.delete=true", command: "incus delete c", says: "protection", verb: "config set"},
 		mistake{

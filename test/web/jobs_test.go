@@ -137,6 +137,8 @@ func cloneWithVolume(s *servers.Server, b *browser) {
 	b.begin("Rename twin", "name=db")
 	b.isRefused("already in use")
 	want(s, "RUNNING", "list twin -c s -f csv")
+	b.fill("name=my_db")
+	b.isRefused("only contain alphanumeric and hyphen")
 	b.fill("name=DB")
 	b.isRefused("DNS name")
 	want(s, "RUNNING", "list twin -c s -f csv")
@@ -156,6 +158,11 @@ func cloneWithVolume(s *servers.Server, b *browser) {
 	b.visit("containers/default/staging/configuration")
 	b.act("Add a volume to staging", "source=spare", "directory=/spare", "volume:local/spare")
 	want(s, "spare", "config device get staging data source")
+
+	s.Incus("snapshot", "create", "staging", "early")
+	b.act("Clone staging", "", "name=trial", "snapshots")
+	s.Incus("snapshot", "restore", "trial", "early")
+	want(s, "trial-spare", "config device get trial data source")
 }
 
 func publishPorts(s *servers.Server, b *browser) {
@@ -199,12 +206,15 @@ func publishPorts(s *servers.Server, b *browser) {
 
 func filterTraffic(s *servers.Server, b *browser) {
 	s.Incus("create", "tiny", "mail", "--network", "net0")
+	s.Incus("network", "forward", "port", "add", "net0", "192.0.2.52", "tcp", "993", "mail", "--create")
 	b.visit("containers/default/mail/network")
 	b.begin("Add a rule for eth0", "ports=smtp", "peer=10.7.0.0/24")
 	b.isRefused("smtp")
-	b.sees("dialog", `Already done\s+incus network acl create mail`)
+	want(s, "", "network acl list -c n -f csv")
 	want(s, "", "config device get mail eth0 security.acls")
 	b.fill("ports=25")
+	b.isRefused("would close these published ports: 993/tcp")
+	b.fill("close")
 	b.confirm("Add a rule for eth0")
 	want(s, "mail", "config device get mail eth0 security.acls")
 	prints(s, `egress:\s+- action: allow.*ingress:.*source: 10.7.0.0/24.*destination_port: "25"`, "network acl show mail")
@@ -212,7 +222,7 @@ func filterTraffic(s *servers.Server, b *browser) {
 	s.Incus("copy", "mail", "relay")
 	b.visit("containers/default/relay/network")
 	b.begin("Add a rule for eth0", "ports=26")
-	b.sees("dialog", "acl create relay") // the shared ACL is not the default
+	b.sees("dialog", "--create-for relay") // the shared ACL is not the default
 	s.Incus("delete", "relay")
 	b.visit("containers/default/mail/network")
 	b.sees("tbody", "port 25")
@@ -233,6 +243,13 @@ func filterTraffic(s *servers.Server, b *browser) {
 	b.act("Delete the ACL mail", "")
 	b.sees("tbody a", "^quiet$")
 	b.isDisabled("Delete the ACL quiet", "in use")
+
+	s.Incus("create", "tiny", "bastion", "--network", "net0")
+	b.visit("containers/default/bastion/network")
+	b.begin("Add a rule for eth0", "verdict:drop", "ports=22")
+	b.sees("dialog", "All other traffic stays allowed")
+	b.runCommands(s, "--create-for bastion")
+	prints(s, `ingress:\s+- action: drop.*- action: allow`, "network acl show bastion")
 }
 
 func shareSettings(s *servers.Server, b *browser) {

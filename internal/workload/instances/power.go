@@ -110,7 +110,7 @@ func (s *Service) stop(ctx context.Context, id string, timeout time.Duration, by
 	waitFor := func(holder *operation) bool {
 		holder.force(stopOrder{cause: causeForced, by: by})
 		shared = holder.name == opStop
-		ending := []string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove, opImageUpdate, opPersist}
+		ending := []string{opStart, opRestart, opFreeze, opUnfreeze, opUpdate, opMove, opImageUpdate, opPersist, opRename}
 		return holder.isBackground() || slices.Contains(ending, holder.name)
 	}
 	err := s.runners.doAfter(ctx, id, opStop, waitFor, stop)

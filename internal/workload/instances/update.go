@@ -205,33 +205,3 @@ func (h *host) updatedRoot(view *state.View, current rootVolume, next *state.Ins
 	}
 	return root, nil
 }
-
-// PrepareRename prepares the renaming of a stopped instance.
-func (s *Service) PrepareRename(view *state.View, i *state.Instance, post api.InstancePost, by *api.EventRequestor) (Task, error) {
-	if err := api.ValidateInstanceName(post.Name); err != nil {
-		return nil, err
-	}
-	if _, taken := view.InstanceNamed(i.Project, post.Name); taken {
-		return nil, api.Errorf(api.Conflict, "Name %q already in use", post.Name)
-	}
-	if err := validate.NewName(view, i, post.Name); err != nil {
-		return nil, err
-	}
-	return func(ctx context.Context, _ Progress) error {
-		return s.runners.do(ctx, i.ID, opRename, func(r *runner) error {
-			if err := r.park(ctx, i, by); err != nil {
-				return err
-			}
-			_, i, err := r.loadLinearizably(ctx)
-			if err != nil {
-				return err
-			}
-			refusal := api.Errorf(api.BadRequest, "Renaming of running instance not allowed").WithHint("stop it first: incus stop %s", commandTarget(i))
-			if err := r.checkStopped(i.ID, refusal); err != nil {
-				return err
-			}
-			body := state.InstanceRename{ID: i.ID, Generation: i.Generation, Name: post.Name}
-			return r.cfg.Propose(ctx, state.KindInstanceRename, body, by)
-		})
-	}, nil
-}

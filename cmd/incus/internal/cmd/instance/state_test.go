@@ -148,4 +148,9 @@ func TestInstancesAreRenamed(t *testing.T) {
 	if got := s.Body(t, "POST /1.0/instances/halt"); got != `{"name":"rest","migration":false}` {
 		t.Errorf("got %s", got)
 	}
+	s = clitest.WithInstanceStates(t)
+	s.MustRun(t, "", "rename", "halt", "rest", "--restart")
+	if got := s.Body(t, "POST /1.0/instances/halt"); got != `{"name":"rest","migration":false,"restart":true}` {
+		t.Errorf("got %s", got)
+	}
 }

@@ -42,30 +42,31 @@ func withFields(rule api.NetworkACLRule, values map[string]string) api.NetworkAC
 	return rule.Normalized()
 }
 
-// changeRules changes the rules of one direction. args has the direction, and the FIELD=VALUE pairs that change gets.
-func changeRules(ctx context.Context, r *aclResource, c *client.Client, name string, args []string,
-	change func(rules *[]api.NetworkACLRule, values map[string]string) error,
-) error {
+// parseRule returns the FIELD=VALUE pairs that follow the direction in args.
+func parseRule(args []string) (map[string]string, error) {
 	if args[0] != "ingress" && args[0] != "egress" {
-		return api.Errorf(api.BadRequest, "The direction argument must be one of: ingress, egress").
+		return nil, api.Errorf(api.BadRequest, "The direction argument must be one of: ingress, egress").
 			WithHint("ingress is towards the instance")
 	}
 	values, err := cli.ParseKeyValues(args[1:])
 	if err != nil {
-		return err
+		return nil, err
 	}
 	known := slices.Sorted(maps.Keys(ruleFields(&api.NetworkACLRule{})))
 	for _, field := range slices.Sorted(maps.Keys(values)) {
 		if !slices.Contains(known, field) {
-			return api.Errorf(api.BadRequest, "Unknown key: %s", field).WithHint("a rule has: %s", strings.Join(known, ", "))
+			return nil, api.Errorf(api.BadRequest, "Unknown key: %s", field).WithHint("a rule has: %s", strings.Join(known, ", "))
 		}
 	}
-	return r.Modify(ctx, c, name, func(acl *api.NetworkACLPut) error {
-		if args[0] == "ingress" {
-			return change(&acl.Ingress, values)
-		}
-		return change(&acl.Egress, values)
-	})
+	return values, nil
+}
+
+// rulesOf returns the rules of a direction.
+func rulesOf(acl *api.NetworkACLPut, direction string) *[]api.NetworkACLRule {
+	if direction == "ingress" {
+		return &acl.Ingress
+	}
+	return &acl.Egress
 }
 
 // checkNewFields refuses the FIELD=VALUE pairs that would give a new rule another scope than intended. The shell expands an unquoted
@@ -87,25 +88,48 @@ func checkNewFields(pairs []string) error {
 }
 
 func ruleAddCommand(r *aclResource) *cobra.Command {
-	var description string
+	var description, instance string
+	var post api.InstanceACLsPost
 	cmd := r.Command(r.Usage("add")+" <direction> <field>=<value>...", "Add a rule to a network ACL", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
 			if err := checkNewFields(args[1:]); err != nil {
 				return err
 			}
-			return changeRules(ctx, r, c, name, args, func(rules *[]api.NetworkACLRule, values map[string]string) error {
-				rule := withFields(api.NetworkACLRule{}, values)
-				rule.State = cmp.Or(rule.State, "enabled")
-				rule.Description = cmp.Or(description, rule.Description)
-				*rules = append(*rules, rule)
-				return nil
-			})
+			values, err := parseRule(args)
+			if err != nil {
+				return err
+			}
+			rule := withFields(api.NetworkACLRule{}, values)
+			rule.State = cmp.Or(rule.State, "enabled")
+			rule.Description = cmp.Or(description, rule.Description)
+			if instance == "" && (post.Device != "" || post.ClosePorts) {
+				return api.Errorf(api.BadRequest, "--nic and --close-ports require --create-for").WithHint("name the instance, or omit them")
+			}
+			if instance == "" {
+				return r.Modify(ctx, c, name, func(acl *api.NetworkACLPut) error {
+					rules := rulesOf(acl, args[0])
+					*rules = append(*rules, rule)
+					return nil
+				})
+			}
+			var acl api.NetworkACLPut
+			*rulesOf(&acl, args[0]) = []api.NetworkACLRule{rule}
+			post.Name, post.Device, post.Ingress, post.Egress = name, cmp.Or(post.Device, "eth0"), acl.Ingress, acl.Egress
+			op, err := c.CreateInstanceACL(ctx, instance, post)
+			return r.App.ReportSuccess(r.App.Await(ctx, c, op, err), "Network ACL %s created for %s of %s", name, post.Device, instance)
 		})
 	cmd.Aliases = []string{"create"}
-	cmd.Long = cmd.Short + ".\n\n" + ruleHelp
+	cmd.Long = cmd.Short + ".\n\n" + ruleHelp + "\n\n" +
+		"With --create-for, the ACL is created and attached in the same step. If it is the NIC's first ACL, an allow rule\n" +
+		"closes the rest of its direction, and all other traffic stays open."
 	cmd.Example = r.Example("rule add", "ingress action=allow protocol=tcp destination_port=80,443") + "\n" +
-		r.Example("rule add", "egress action=allow")
-	cmd.Flags().StringVar(&description, "description", "", "Set the description of the rule to `TEXT`")
+		r.Example("rule add", "egress action=allow") + "\n" +
+		r.Example("rule add", "ingress action=drop protocol=tcp destination_port=22 --create-for web1")
+	flags := cmd.Flags()
+	flags.StringVar(&description, "description", "", "Set the description of the rule to `TEXT`")
+	flags.StringVar(&instance, "create-for", "", "Create the ACL, and attach it to a NIC of `INSTANCE`")
+	flags.StringVar(&post.Device, "nic", "", "With --create-for, attach it to the NIC `DEVICE` (default: eth0)")
+	flags.BoolVar(&post.ClosePorts, "close-ports", false, "With --create-for, permit closing published ports that the rule does not allow")
 	return cmd
 }
 
@@ -113,7 +137,12 @@ func ruleRemoveCommand(r *aclResource) *cobra.Command {
 	var force bool
 	cmd := r.Command(r.Usage("remove")+" <direction> [<field>=<value>...]", "Remove rules from a network ACL", 2, -1,
 		func(ctx context.Context, c *client.Client, name string, args []string) error {
-			return changeRules(ctx, r, c, name, args, func(rules *[]api.NetworkACLRule, values map[string]string) error {
+			values, err := parseRule(args)
+			if err != nil {
+				return err
+			}
+			return r.Modify(ctx, c, name, func(acl *api.NetworkACLPut) error {
+				rules := rulesOf(acl, args[0])
 				before := len(*rules)
 				*rules = slices.DeleteFunc(*rules, func(rule api.NetworkACLRule) bool { return withFields(rule, values) == rule })
 				switch removed := before - len(*rules); {

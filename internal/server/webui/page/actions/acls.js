@@ -1,11 +1,13 @@
 // Actions on network ACLs, their rules, and their use as the firewall of a container.
 
 import { path } from "../core/api.js";
+import { containerURL } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { navigate, pageURL } from "../core/router.js";
 import { checkField, choiceField, fieldRow, textField, withoutEmpty } from "../widgets/fields.js";
-import { containerTarget, deletion, edit, needsContainer, needsUnused, requireUnchanged } from "./configuration.js";
+import { note, notice } from "../widgets/parts.js";
+import { containerTarget, deletion, edit, guarded, needsContainer, needsUnused, requireUnchanged } from "./configuration.js";
 import { deviceSteps } from "./devices.js";
 import { needsNetworkAccess } from "./ports.js";
 
@@ -25,12 +27,6 @@ const aclURL = (name) => path`/1.0/network-acls/${name}`;
 /** @param {Config} config of a NIC or a network */
 export const aclNames = (config) => (config["security.acls"] ?? "").split(/[\s,]+/).filter(Boolean);
 
-/** @type {(name: string) => Step} */
-const createACLStep = (name) => ({
-  command: incus("", "network", "acl", "create", name),
-  run: (task) => task.request("POST", "/1.0/network-acls", { name }),
-});
-
 /** @type {(projects: Project[]) => Action} */
 export const createACL = (projects) => ({
   verb: "Create",
@@ -41,7 +37,12 @@ export const createACL = (projects) => ({
     html`<p>An ACL is a set of firewall rules. It takes effect when you choose it on the Network tab of a container.</p>`,
     textField("name", "Name", { required: true }),
   ],
-  steps: ({ name = "" }) => [createACLStep(name.trim())],
+  steps: ({ name = "" }) => [
+    {
+      command: incus("", "network", "acl", "create", name.trim()),
+      run: (task) => task.request("POST", "/1.0/network-acls", { name: name.trim() }),
+    },
+  ],
   onSuccess: ({ name = "" }) => navigate(pageURL("acls", "default", name.trim())),
 });
 
@@ -83,8 +84,8 @@ const ruleFields = ({ direction, protocol }) => [
   checkField("logged", "Log the matching packets"),
 ];
 
-/** @type {(name: string, values: Values) => Step} */
-function ruleStep(name, { verdict: action = "", protocol, ports, peer, description, logged, ...values }) {
+/** @type {(values: Values) => {direction: Direction, rule: Rule, words: string[]}} words are the arguments of the command */
+function ruleOf({ verdict: action = "", protocol, ports, peer, description, logged, ...values }) {
   const direction = values.direction === "egress" ? "egress" : "ingress";
   const fields = withoutEmpty({
     protocol,
@@ -93,11 +94,17 @@ function ruleStep(name, { verdict: action = "", protocol, ports, peer, descripti
     description,
     state: logged && "logged",
   });
+  return { direction, rule: { action, state: "enabled", ...fields }, words: [direction, ...pairs({ action, ...fields })] };
+}
+
+/** @type {(name: string, values: Values) => Step} */
+function ruleStep(name, values) {
+  const { direction, rule, words } = ruleOf(values);
   return {
-    command: incus("", "network", "acl", "rule", "add", name, direction, ...pairs({ action, ...fields })),
+    command: incus("", "network", "acl", "rule", "add", name, ...words),
     run: (task) =>
       edit(task, aclURL(name), (/** @type {ACL} */ acl) => {
-        acl[direction] = [...(acl[direction] ?? []), { action, state: "enabled", ...fields }];
+        acl[direction] = [...(acl[direction] ?? []), rule];
       }),
   };
 }
@@ -140,12 +147,6 @@ export function removeRule(acl, direction, rule, projects) {
 
 /** @typedef {{name: string, device: Config, network: Network}} NIC a container's interface on a managed network */
 
-/** @type {(c: Container, nic: NIC, names: string[]) => Step[]} */
-const attachSteps = (c, nic, names) => deviceSteps(containerTarget(c), nic.name, { "security.acls": names.join(",") });
-
-const defaultVerdict = () =>
-  html`<p class="doubt">With an ACL, traffic that no rule allows is rejected by default, in both directions.</p>`;
-
 /** @type {(c: Container, acls: ACL[]) => string} */
 function freeACLName(c, acls) {
   const base = qualified(c).replace("/", "-");
@@ -155,37 +156,45 @@ function freeACLName(c, acls) {
   return name;
 }
 
-/**
- * addFirewallRule attaches a new ACL only when that has its rules, so that it never interrupts the traffic that they allow.
- * @type {(c: Container, nic: NIC, acls: ACL[], projects: Project[]) => Action}
- */
+/** @type {(c: Container, nic: NIC, values: Values) => Step} */
+function newACLStep(c, nic, values) {
+  const { direction, rule, words } = ruleOf(values);
+  const request = { name: values.name?.trim() ?? "", device: nic.name, [direction]: [rule], close_ports: Boolean(values.close) };
+  const flags = ["--create-for", c.name, "--nic", nic.name, request.close_ports && "--close-ports"];
+  return {
+    command: incus(c.project, "network", "acl", "rule", "add", request.name, ...words, ...flags),
+    run: (task) => task.request("POST", containerURL(c, "/acls"), request),
+  };
+}
+
+/** @param {Values} values of the first rule of a NIC */
+const firstRuleFields = ({ direction, verdict }) =>
+  verdict === "allow"
+    ? [
+        notice("doubt", `All other ${direction === "egress" ? "outgoing" : "incoming"} traffic is then rejected.`),
+        direction !== "egress" && checkField("close", "Close the published ports that the rule does not allow"),
+      ]
+    : note("All other traffic stays allowed.");
+
+/** @type {(c: Container, nic: NIC, acls: ACL[], projects: Project[]) => Action} */
 export function addFirewallRule(c, nic, acls, projects) {
   const attached = aclNames(nic.device);
   const exclusive = attached.filter((name) => acls.find((acl) => acl.name === name)?.used_by?.length === 1 && nic.name in c.devices);
+  const applied = [...new Set([...attached, ...aclNames(nic.network.config)])];
   /** @type {[string, string][]} */
-  const shared = attached.filter((name) => !exclusive.includes(name)).map((name) => [name, `${name}, for all that use it`]);
-  const isUnfiltered = attached.length + aclNames(nic.network.config).length === 0; // otherwise, allowing the rest would open more
+  const shared = applied.filter((name) => !exclusive.includes(name)).map((name) => [name, `${name}, for all that use it`]);
   return {
     verb: "Add",
     subject: `a rule for ${nic.name}`,
     obstacle: needsContainer(c) || needsNetworkAccess(projects),
     body: (values) => [
       ruleFields(values),
-      attached.length > 0 && choiceField("acl", "ACL", [...exclusive, ["", "A new ACL, for this container"], ...shared]),
+      applied.length > 0
+        ? choiceField("acl", "ACL", [...exclusive, ["", "A new ACL, for this container"], ...shared])
+        : firstRuleFields(values),
       !values.acl && textField("name", "Name of the new ACL", { required: true, defaultValue: freeACLName(c, acls) }),
-      isUnfiltered && [
-        defaultVerdict(),
-        checkField("egress", "Allow all other outgoing traffic", { defaultChecked: true }),
-        checkField("ingress", "Allow all other incoming traffic"),
-      ],
     ],
-    steps(values) {
-      if (values.acl) return [ruleStep(values.acl, values)];
-      const name = values.name?.trim() ?? "";
-      const open = Object.keys(directions).filter((direction) => values[direction]);
-      const rules = [values, ...open.map((direction) => ({ direction, verdict: "allow" }))];
-      return [createACLStep(name), ...rules.map((rule) => ruleStep(name, rule)), ...attachSteps(c, nic, [...attached, name])];
-    },
+    steps: (values) => [values.acl ? ruleStep(values.acl, values) : guarded(c, newACLStep(c, nic, values))],
   };
 }
 
@@ -199,12 +208,11 @@ export function chooseACLs(c, nic, acls) {
     icon: "acl",
     confirmation: "Save",
     obstacle: needsContainer(c) || (names.length > 0 ? "" : "There is no ACL."),
-    body: () => [names.map((name) => checkField(`acl.${name}`, name, { defaultChecked: attached.includes(name) })), defaultVerdict()],
+    body: () => [
+      names.map((name) => checkField(`acl.${name}`, name, { defaultChecked: attached.includes(name) })),
+      html`<p class="doubt">With an ACL, traffic that no rule allows is rejected by default, in both directions.</p>`,
+    ],
     steps: (values) =>
-      attachSteps(
-        c,
-        nic,
-        names.filter((name) => values[`acl.${name}`]),
-      ),
+      deviceSteps(containerTarget(c), nic.name, { "security.acls": names.filter((name) => values[`acl.${name}`]).join(",") }),
   };
 }

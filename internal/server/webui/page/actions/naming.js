@@ -1,6 +1,6 @@
 // Actions that need a new container name: cloning and renaming.
 
-import { APIError, asAPIError, get, path } from "../core/api.js";
+import { path } from "../core/api.js";
 import { attachedVolumes, containerPage, containerURL, isActive } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
@@ -9,7 +9,6 @@ import { navigate } from "../core/router.js";
 import { checkField, choiceField, textField, withoutEmpty } from "../widgets/fields.js";
 import { note } from "../widgets/parts.js";
 import { guarded, needsContainer } from "./configuration.js";
-import { stateStep } from "./containers.js";
 import { memberField, targetFlag, targetParameter } from "./placement.js";
 import { isPublishing } from "./ports.js";
 
@@ -19,76 +18,25 @@ import { isPublishing } from "./ports.js";
 /** @import {Action} from "../widgets/action.js" */
 /** @import {Values} from "../widgets/fields.js" */
 
-/** @param {string} [defaultValue] */
-export const nameField = (defaultValue) =>
-  textField("name", "Name", {
-    defaultValue,
-    required: true,
-    pattern: "\\s*(?![0-9]+\\s*$)[A-Za-z0-9]([A-Za-z0-9\\-]{0,61}[A-Za-z0-9])?\\s*",
-    help: "Letters, digits and hyphens.",
-  });
-
 /**
- * ifNameIsFree guards a step that only prepares the request with the new name, which the server would refuse too late.
- * @type {(c: Container, name: string, step: Step) => Step}
+ * nameField has no pattern: the daemon's refusal says what is wrong with a name, and the browser's does not.
+ * @param {string} [defaultValue]
  */
-const ifNameIsFree = (c, name, { command, run }) => ({
-  command,
-  async run(task) {
-    const other = await get(containerURL({ ...c, name })).catch((error) => {
-      if (asAPIError(error).status !== 404) throw error;
-    });
-    if (other) throw new APIError(`The name ${name} is already in use`, 409, "choose another name");
-    await run(task);
-  },
-});
-
-/** @param {Container} c */
-function renameObstacle(c) {
-  if (c.ephemeral && isActive(c)) return "It has to be stopped for that, which deletes an ephemeral container.";
-  return c.status === "Frozen" ? "It is frozen." : needsContainer(c);
-}
+export const nameField = (defaultValue) =>
+  textField("name", "Name", { defaultValue, required: true, help: "Letters, digits and hyphens." });
 
 /** @type {(c: Container, name: string) => Step} */
 const renameStep = (c, name) => ({
-  command: incus(c.project, "rename", c.name, name),
-  run: (task) => task.request("POST", containerURL(c), { name }),
+  command: incus(c.project, "rename", c.name, name, isActive(c) && "--restart"),
+  run: (task) => task.request("POST", containerURL(c), { name, restart: isActive(c) }),
 });
-
-/**
- * renameRunningStep starts the container under its former name after a failure.
- * @type {(c: Container, name: string) => Step}
- */
-function renameRunningStep(c, name) {
-  const renamed = { ...c, name };
-  const [stop, renaming, start] = [stateStep(c, "stop"), renameStep(c, name), stateStep(renamed, "start")];
-  return {
-    command: [stop, renaming, start].map(({ command }) => command).join("\n"),
-    async run(task) {
-      await stop.run(task);
-      const rollback = [stateStep(c, "start")];
-      try {
-        await renaming.run(task);
-        rollback.unshift(renameStep(renamed, c.name));
-        await start.run(task);
-      } catch (error) {
-        try {
-          for (const step of rollback) await step.run(task);
-        } catch (cause) {
-          throw new Error(`${asAPIError(error).message}. The container may still be stopped: ${asAPIError(cause).message}`);
-        }
-        throw error;
-      }
-    },
-  };
-}
 
 /** @type {(c: Container) => Action} */
 export const rename = (c) => ({
   verb: "Rename",
   subject: qualified(c),
   icon: "edit",
-  obstacle: renameObstacle(c),
+  obstacle: c.status === "Frozen" ? "It is frozen." : needsContainer(c),
   body: () => [
     nameField(c.name),
     isActive(c) && html`<p class="doubt">The container is shut down, and started again under its new name.</p>`,
@@ -96,7 +44,7 @@ export const rename = (c) => ({
   steps(values) {
     const name = values.name?.trim();
     if (!name || name === c.name) return [];
-    return [guarded(c, isActive(c) ? ifNameIsFree(c, name, renameRunningStep(c, name)) : renameStep(c, name))];
+    return [guarded(c, renameStep(c, name))];
   },
   onSuccess: ({ name = "" }) => navigate(containerPage({ ...c, name: name.trim() }, "configuration")),
 });
