@@ -53,7 +53,8 @@ type InstanceFull struct {
 
 // InstancesPost creates an instance.
 type InstancesPost struct {
-	InstancePut `yaml:",inline"`
+	InstancePut   `yaml:",inline"`
+	InstanceParts `yaml:",inline"`
 	// Name is generated if it is empty.
 	Name         string         `json:"name" yaml:"name"`
 	Source       InstanceSource `json:"source" yaml:"source"`

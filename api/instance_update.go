@@ -44,4 +44,8 @@ type InstancePersistPost struct {
 	// Devices are the disks to add, by name. One whose source is an empty custom volume gets the directory that the root disk has at
 	// its path. One whose source is a path in a custom volume gets the regular file.
 	Devices map[string]ConfigMap `json:"devices" yaml:"devices"`
+	// NewVolumes are created on the instance's member, and deleted if the disks are not added. A disk must name each of them.
+	NewVolumes []NewVolume `json:"new_volumes,omitempty" yaml:"new_volumes,omitempty"`
+	// KeepRunning adds the disks to a running container without a restart, and is refused if they would hide files.
+	KeepRunning bool `json:"keep_running,omitempty" yaml:"keep_running,omitempty"`
 }

@@ -120,6 +120,9 @@ var extensions = [][]string{
 	{ // InstancePost.Restart and InstanceACLsPost, which Incus does not have.
 		"instance_rename_restart", "instance_acls",
 	},
+	{ // New volumes, ports and SSH keys in the request that creates an instance or adds its disks, which Incus does not have.
+		ExtensionInstanceParts,
+	},
 	{ // Health checks, which Incus does not have.
 		"instance_healthcheck",
 	},

@@ -3949,7 +3949,7 @@ paths:
     post:
       operationId: instances_name_persist_post
       tags: [instances]
-      summary: Move an application's files into volumes
+      summary: Add volumes to an instance, and move its files into them
       description: 'Access: trusted clients; a restricted client only within its projects.'
       parameters:
         - name: name
@@ -10431,6 +10431,21 @@ components:
         warning_code:
           description: A warning reports the same problem if it has this code and entity ID, and its location is the only one of `members`, or both are empty.
           type: string
+    ForwardedPort:
+      description: A ForwardedPort is a new entry of a forward on an overlay. The forward is created if it is missing.
+      type: object
+      properties:
+        listen_address:
+          type: string
+        listen_port:
+          type: string
+        network:
+          type: string
+        protocol:
+          description: '`protocol`, `listen_port` and `target_port` are those of a NetworkForwardPort.'
+          type: string
+        target_port:
+          type: string
     HostProblem:
       description: A HostProblem keeps containers on a host from starting, being confined or reaching the network, or affects one of its storage pools. `severity` and `code` are as in a Finding.
       type: object
@@ -11066,6 +11081,15 @@ components:
             type: object
             additionalProperties:
               type: string
+        keep_running:
+          description: '`keep_running` adds the disks to a running container without a restart, and is refused if they would hide files.'
+          type: boolean
+        new_volumes:
+          description: '`new_volumes` are created on the instance''s member, and deleted if the disks are not added. A disk must name each of them.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NewVolume'
     InstancePortForwardPost:
       description: InstancePortForwardPost asks for a TCP connection from inside an instance.
       type: object
@@ -11570,6 +11594,12 @@ components:
       properties:
         architecture:
           type: string
+        checked_proxies:
+          description: '`checked_proxies` are names of proxy devices. The request is refused if the instance''s member lacks the listen address of one, or if the instance is to start and a port of one is in use.'
+          type: array
+          nullable: true
+          items:
+            type: string
         config:
           type: object
           additionalProperties:
@@ -11589,11 +11619,23 @@ components:
         ephemeral:
           description: '`ephemeral` instances are deleted when they stop.'
           type: boolean
+        forwarded_ports:
+          description: '`forwarded_ports` lead to the instance.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/ForwardedPort'
         instance_type:
           type: string
         name:
           description: '`name` is generated if it is empty.'
           type: string
+        new_volumes:
+          description: '`new_volumes` are created on the instance''s member. A disk of the request must name each of them.'
+          type: array
+          nullable: true
+          items:
+            $ref: '#/components/schemas/NewVolume'
         overwrite_shared:
           description: '`overwrite_shared` lets a restore replace the content of attached volumes that other instances write to. Incus does not have it.'
           type: boolean
@@ -11607,6 +11649,12 @@ components:
           type: string
         source:
           $ref: '#/components/schemas/InstanceSource'
+        ssh_keys:
+          description: '`ssh_keys` are appended to /root/.ssh/authorized_keys. An application container is refused.'
+          type: array
+          nullable: true
+          items:
+            type: string
         start:
           description: '`start` starts the instance after it is created.'
           type: boolean
@@ -12568,6 +12616,19 @@ components:
         name:
           type: string
         type:
+          type: string
+    NewVolume:
+      description: A NewVolume is a custom volume that a request creates for a disk. The request is refused if the volume exists.
+      type: object
+      properties:
+        description:
+          type: string
+        name:
+          type: string
+        pool:
+          type: string
+        size:
+          description: '`size` is the pool''s volume.size by default. If the project''s disk limit refuses that, it is the size of the root disk, and at most 1GiB if no disk mounts the whole volume.'
           type: string
     OffsiteBackup:
       description: An OffsiteBackup is one snapshot in a BackupRepository. It has the names that were in use when it was taken.

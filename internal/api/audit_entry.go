@@ -199,6 +199,9 @@ func refine(e *api.AuditEntry, view *raftstore.View, route *Route, c *call, body
 	if route.Scope == streaming && route.isList() && route.Path != "/1.0/images" {
 		e.Action = "import"
 	}
+	if name := route.String(); name == "POST /1.0/instances" || name == "POST /1.0/instances/{name}/persist" {
+		e.Detail = describeParts(peekBody[api.InstanceParts](c))
+	}
 	switch route.Path {
 	case "/1.0/instances/{name}/backups", pathVolume + "/backups":
 		if wantsArchive(c) {

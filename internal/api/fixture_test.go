@@ -382,7 +382,12 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	departures := moves.LoadDepartures(noDepartures{}, env.Log)
 	noAddresses := func() ([]netip.Prefix, error) { return nil, nil }
 	filters := acls.New(acls.Config{Env: env, Host: &b.filters, Addresses: noAddresses, Peer: b.peer})
+	forwarder := forwards.NewReconciler(env, new(forwardstest.Host), filepath.Join(t.TempDir(), "forwards.json"),
+		func(string) bool { return false }, func(netip.Addr) bool { return false })
+	configured := withEntities(t, b)
+	publisher := forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer})
 	runners := instances.NewContainers(instances.Config{
+		Entities: configured.Service, Forwards: publisher,
 		ACLs: filters, Audit: func(context.Context, api.AuditEntry, bool) {}, BeginAudit: func(api.AuditEntry) *audit.Request { return nil },
 		Env: env, Departures: departures, Replicas: held, Records: b.machine, Runtime: b.machine, Volumes: b.machine, NICs: b.machine,
 		Images: pictures, Peer: b.peer, Architecture: "x86_64", Pool: pool, Snapshots: snaps,
@@ -394,9 +399,6 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 	replicas := replication.New(held, runners)
 	mover := moves.New(moves.Config{Env: env, Replicas: replicas, Departures: departures, Instances: runners})
 	containers := instances.NewService(runners, mover)
-	forwarder := forwards.NewReconciler(env, new(forwardstest.Host), filepath.Join(t.TempDir(), "forwards.json"),
-		func(string) bool { return false }, func(netip.Addr) bool { return false })
-	configured := withEntities(t, b)
 	placer := placement.New(placement.Config{
 		CheckRunnable: containers.CheckRunnable,
 		Env:           env, Peer: b.peer, PoolResources: configured.PoolResources, Memory: func() (api.ResourcesMemory, error) { return api.ResourcesMemory{}, nil },
@@ -424,7 +426,7 @@ func bedOn(t testing.TB, store *fakeStore) *fixture {
 			Env: env, Storage: b.machine, Locks: new(lock.Volumes), Entities: configured.Service, Snapshots: snaps, Instances: containers, ServeFiles: b.machine.Files,
 		}),
 		Backups:  backups.New(backups.Config{Env: env, Restic: new(restictest.Fake), Refills: refill.New(refill.Config{Env: env})}),
-		Forwards: forwards.New(forwards.Config{Env: env, Reconciler: forwarder, Peer: b.peer}),
+		Forwards: publisher,
 		ACLs:     filters,
 		Entities: configured, StorageDrivers: fakeDrivers{}.Supported,
 		Resources: func() (*api.Resources, error) { return &api.Resources{CPU: api.ResourcesCPU{Total: 2}}, nil },

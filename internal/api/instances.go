@@ -100,13 +100,25 @@ func (s *Server) instancesPost(c *call, view *raftstore.View, project string) (r
 		return reply{}, err
 	}
 	post, ok := peek[api.InstancesPost](c)
+	hasParts := post.NeedsExtension() || len(post.CheckedProxies) > 0
+	if hasParts && (post.Source.Type == "copy" || post.Source.Type == api.SourceMigration) {
+		return reply{}, api.Errorf(api.BadRequest, "A copy takes no new volumes, ports or SSH keys").WithHint("add them to the finished copy")
+	}
 	if ok && post.Source.Type == "copy" {
 		return s.instanceCopy(c, view, project, post)
 	} else if ok && post.Source.Type == api.SourceMigration {
 		return s.instanceFromRemote(c, view, project, post)
 	}
+	if err := s.authorizeParts(c, view, project, post.InstanceParts); err != nil {
+		return reply{}, err
+	}
 	launch := launchOf(view, project, post, nil)
 	m, err := s.placeLaunch(c, view, launch)
+	if err == nil && post.NeedsExtension() {
+		if err = s.requirePartsOn(c, m); err != nil {
+			s.cfg.Placement.Release(c.Context(), launch.Instance)
+		}
+	}
 	if err != nil || m != nil {
 		return s.forward(c, m), err
 	}
@@ -193,9 +205,12 @@ func (s *Server) instanceImageUpdate(c *call, view *raftstore.View, i *state.Ins
 	return c.begunByCaller(s.cfg.Operations.RunIn(i.Project, "Updating instance image", instanceResources([]*state.Instance{i}), true, run))
 }
 
-// instancePersist moves files of an application container into volumes: POST /1.0/instances/NAME/persist.
-func (s *Server) instancePersist(c *call, _ *raftstore.View, i *state.Instance, post api.InstancePersistPost) (reply, error) {
-	task, err := s.cfg.Instances.PreparePersist(i, post, c.caller.requestor())
+// instancePersist moves files of a container into volumes: POST /1.0/instances/NAME/persist.
+func (s *Server) instancePersist(c *call, view *raftstore.View, i *state.Instance, post api.InstancePersistPost) (reply, error) {
+	if err := s.authorizeParts(c, view, i.Project, api.InstanceParts{NewVolumes: post.NewVolumes}); err != nil {
+		return reply{}, err
+	}
+	task, err := s.cfg.Instances.PreparePersist(c.Context(), view, i, post, c.caller.requestor())
 	if err != nil {
 		return reply{}, err
 	}

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"slices"
 
 	"incusd/api"
+	"incusd/internal/base/collect"
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/server/operations"
@@ -39,6 +41,9 @@ func launchOf(view *raftstore.View, project string, post api.InstancesPost, sour
 	}
 	maps.Copy(i.Config, post.Config)
 	for name, device := range post.Devices {
+		if slices.ContainsFunc(post.NewVolumes, func(v api.NewVolume) bool { return instances.MountsNewVolume(device, v) }) {
+			device = collect.Merge(device, map[string]string{"required": "false"}) // no member has the volume yet
+		}
 		i.Devices[name] = device
 	}
 	_ = instances.ApplyInstanceType(view.View, i, post.InstanceType) // the chosen member refuses an invalid one

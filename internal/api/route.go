@@ -257,7 +257,7 @@ func routeTable() []Route {
 		{"DELETE", "/1.0/instances/{name}", trusted, anyMember, confirmed(forwardToOwner((*Server).instanceDelete))},
 		{"POST", "/1.0/instances/{name}/rebuild", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceRebuild)))},
 		{"POST", "/1.0/instances/{name}/update", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instanceImageUpdate)))},
-		{"POST", "/1.0/instances/{name}/persist", trusted, anyMember, confirmed(forwardToOwner(andBody((*Server).instancePersist)))},
+		{"POST", "/1.0/instances/{name}/persist", trusted, anyMember, confirmed(persistingOnOwner(andBody((*Server).instancePersist)))},
 		{"POST", "/1.0/instances/{name}/acls", trusted, anyMember,
 			confirmed(withFeature(state.FeatureInstanceACLs, nil, forwardToOwner(andBody((*Server).instanceACLsPost))))},
 		{"GET", "/1.0/instances/{name}/replica", trusted, anyMember, onInstance((*Server).replicaGet)},

@@ -189,6 +189,7 @@ type Daemon struct {
 	applier     *entities.Applier
 	builder     *entities.Builder
 	forwarder   *forwards.Reconciler
+	forwards    *forwards.Service
 	lanCheck    *forwards.LANCheck
 	acls        *acls.Service
 	tunnels     *overlay.Planner
@@ -441,7 +442,7 @@ func (d *Daemon) buildServices() error {
 		Events:          d.events,
 		DialWebhook:     d.cfg.Dial,
 		Entities:        d.entities,
-		Forwards:        forwards.New(forwards.Config{Env: d.env, Reconciler: d.forwarder, Peer: d.peers.To}),
+		Forwards:        d.forwards,
 		ACLs:            d.acls,
 		Volumes:         d.volumes,
 		Moves:           d.moves,

@@ -27,6 +27,7 @@ import (
 func (d *Daemon) openMachine() {
 	d.openFailover()
 	d.forwarder = forwards.NewReconciler(d.env, d.host.Forwards, d.cfg.Paths.forwards(), d.failover.Expired, d.isMeshEndpoint)
+	d.forwards = forwards.New(forwards.Config{Env: d.env, Reconciler: d.forwarder, Peer: d.peers.To})
 	d.lanCheck = forwards.NewLANCheck(d.env, d.host.Forwards, d.peers.To)
 	d.acls = acls.New(acls.Config{Env: d.env, Host: d.host.ACLs, Addresses: d.host.Addresses, Peer: d.peers.To})
 	locks := new(lock.Volumes)
@@ -71,7 +72,7 @@ func (d *Daemon) openMachine() {
 		Pool: pool, Snapshots: d.snapshots, Departures: departures, Replicas: replicas, VolumeLocks: locks, AttachAudit: d.audit.Attach,
 		Records: d.local, Leases: d.failover, Proxies: d.host.Proxies, GuestDir: d.host.GuestDir, Architecture: hardware.Architecture(),
 		Refills: d.refills, Entities: d.entities, LocalVolume: d.entities.LocalVolume, ACLs: d.acls, Publish: d.publishEverywhere, Audit: d.audit.Record,
-		BeginAudit: d.audit.Begin,
+		BeginAudit: d.audit.Begin, Forwards: d.forwards,
 	})
 	d.replication = replication.New(replicas, containers)
 	d.moves = moves.New(moves.Config{

@@ -31,7 +31,7 @@ var unbounded = map[string][]string{
 		"internal/tokens/tokens.go", "internal/server/webhook/chat.go",
 	},
 	"a configuration value, whose length is limited, into strings": {
-		"internal/workload/health/check.go",
+		"internal/workload/health/check.go", "internal/workload/instances/launch.go",
 	},
 	"another member": {
 		"internal/host/archive/receive.go", "internal/peer/call.go", "internal/raftstore/call.go", "internal/raftstore/hello.go",

@@ -434,7 +434,7 @@ func instanceEndpoints() map[string]endpoint {
 		"DELETE " + one + "/record": describe("Drop an instance's record, and leave its root volume", project, async),
 		"POST " + one + "/rebuild":  describe("Replace an instance's root file system", project, accepts[api.InstanceRebuildPost](), async),
 		"POST " + one + "/update":   describe("Update an application container's image", project, accepts[api.InstanceUpdatePost](), async),
-		"POST " + one + "/persist":  describe("Move an application's files into volumes", project, accepts[api.InstancePersistPost](), async),
+		"POST " + one + "/persist":  describe("Add volumes to an instance, and move its files into them", project, accepts[api.InstancePersistPost](), async),
 		"POST " + one + "/acls":     describe("Create a network ACL, and attach it to a NIC", project, accepts[api.InstanceACLsPost](), async),
 		"GET " + one + "/access":    describe("List the clients with access to an instance", project, returns[[]api.AccessEntry]()),
 		"GET " + one + "/history":   describe("Get an instance's usage history", project, usageHistory()),

@@ -165,12 +165,20 @@ func (s *Service) prepare(ctx context.Context, view *raftstore.View, network *st
 
 // Update replaces the writable part of a forward with the result of change, which may be called repeatedly.
 func (s *Service) Update(ctx context.Context, ref Ref, change func(api.NetworkForward) (api.NetworkForwardPut, error), by *api.EventRequestor) error {
+	return s.update(ctx, ref, by, func(view *raftstore.View, f *state.Forward) (api.NetworkForwardPut, error) {
+		return change(Show(view, f))
+	})
+}
+
+func (s *Service) update(
+	ctx context.Context, ref Ref, by *api.EventRequestor, change func(*raftstore.View, *state.Forward) (api.NetworkForwardPut, error),
+) error {
 	return s.cfg.Modify(ctx, func(view *raftstore.View) error {
 		f, err := s.findForChange(view, ref, by)
 		if err != nil {
 			return failed("updating", err)
 		}
-		put, err := change(Show(view, f))
+		put, err := change(view, f)
 		if err != nil {
 			return err
 		}

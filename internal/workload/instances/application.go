@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -203,9 +204,13 @@ func acceptsCopy(device map[string]string, volume *state.Entity) bool {
 	return mountPoint(device) != "" && !readOnly && !unmapped
 }
 
-func isOwnedByRoot(path string) bool {
+// ownerOf returns the user and the group of a file; -1 if they are not known.
+func ownerOf(path string) (uid, gid int) {
 	var s syscall.Stat_t
-	return syscall.Stat(path, &s) == nil && s.Uid == 0 && s.Gid == 0
+	if syscall.Stat(path, &s) != nil {
+		return -1, -1
+	}
+	return int(s.Uid), int(s.Gid)
 }
 
 // seedVolume copies a directory of a stopped container's root disk into a volume, unless that has files or is in use.
@@ -235,13 +240,24 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 	if users, err := h.VolumeUsers(h.cfg.Store.Local().View, row); err != nil || len(users) > 0 {
 		return err // this is not its first use
 	}
+	return h.seedMounted(ctx, view, i, row, dir, volume)
+}
+
+// seedMounted is seedVolume for a caller that has mounted the volume, and is its only writer.
+func (h *host) seedMounted(ctx context.Context, view *state.View, i *state.Instance, row *state.Entity, dir, volume string) error {
 	rootDir, err := h.mountRoot(ctx, view, i)
 	if err != nil {
 		return err
 	}
 	hasOwner := row.Config["initial.uid"]+row.Config["initial.gid"]+row.Config["initial.mode"] != ""
-	if !i.IsApplication() && !isOwnedByRoot(volume) { // a service in the container has been given the directory
-		hasOwner = true
+	switch uid, gid := ownerOf(volume); {
+	case hasOwner:
+	case !i.IsApplication():
+		hasOwner = uid != 0 || gid != 0 // a service in the container has been given the directory
+	default:
+		if hasOwner, err = giveToApplication(view, i, rootDir, dir, volume); err != nil {
+			return fmt.Errorf("set the owner of the volume %q: %w", row.Name, err)
+		}
 	}
 	if err := h.cfg.Failpoint.At(PointSeeding); err != nil {
 		return err
@@ -251,4 +267,27 @@ func (h *host) seedVolume(ctx context.Context, view *state.View, i *state.Instan
 	}
 	rootdiff.MarkCopied(rootDir, dir, row.ID)
 	return nil
+}
+
+// giveToApplication makes the user of an application the owner of an empty volume at a path that the image lacks. It reports whether
+// the volume has got that owner earlier, and must keep it: the first start creates the mount point, which belongs to root.
+func giveToApplication(view *state.View, i *state.Instance, rootDir, dir, volume string) (keepsOwner bool, err error) {
+	image, err := readApplicationIn(rootDir)
+	if image == nil {
+		return false, err
+	}
+	config, _ := view.Expand(i)
+	app, err := image.Override(config)
+	if err != nil || app.User.UID == 0 {
+		return false, nil // the start reports invalid keys
+	}
+	content, err := archive.ContentOf(filepath.Join(rootDir, "rootfs"), dir)
+	if err != nil {
+		return false, err
+	}
+	uid, gid := ownerOf(volume)
+	if content == archive.NoDirectory && uid == 0 && gid == 0 {
+		return false, os.Chown(volume, int(app.User.UID), int(app.User.GID))
+	}
+	return content == archive.NoEntries && uid == int(app.User.UID), nil
 }

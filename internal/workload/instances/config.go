@@ -21,6 +21,7 @@ import (
 	"incusd/internal/server/audit"
 	"incusd/internal/state"
 	"incusd/internal/workload/entities"
+	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/images"
 	"incusd/internal/workload/refill"
 	"incusd/internal/workload/replication"
@@ -126,6 +127,13 @@ type Proxies interface {
 	DeleteLog(container, name string) error
 }
 
+// Forwards publishes the ports of new instances; *forwards.Service implements it, and documents the methods.
+type Forwards interface {
+	Publish(ctx context.Context, i *state.Instance, p forwards.Publication, by *api.EventRequestor) error
+	Unpublish(ctx context.Context, i *state.Instance, p forwards.Publication) error
+	HostHas(address netip.Addr) (bool, error)
+}
+
 // Departures knows the moves that the local view may lack; *moves.Departures implements it.
 type Departures interface {
 	MayHaveLeft(instance string) bool
@@ -147,6 +155,7 @@ type Config struct {
 	ACLs       ACLs
 	Leases     Leases
 	Proxies    Proxies
+	Forwards   Forwards
 	// VolumeLocks coordinates the users of custom volumes.
 	VolumeLocks *lock.Volumes
 	Peer        peer.Transports
@@ -171,6 +180,7 @@ type Config struct {
 // Failpoints. Each is named after the step that precedes it.
 const (
 	PointCreateRecorded = "instance.create-recorded" // the row exists
+	PointPublished      = "instance.published"       // the forwards of a launch have its ports
 	PointVolumeCreated  = "instance.volume-created"  // the new root volume is complete
 	PointCreated        = "instance.created"         // the row says so
 

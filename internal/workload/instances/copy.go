@@ -53,7 +53,7 @@ func (s *Service) PrepareCopy(
 		if withSnapshots {
 			originals = from.view.Snapshots(source.ID)
 		}
-		return s.createWithVolumes(ctx, i, volumes, post.Start, by, func(ctx context.Context, targets []storage.Target) error {
+		write := func(ctx context.Context, targets []storage.Target) error {
 			root, err := s.rootVolume(from.view, i)
 			if err != nil {
 				return err
@@ -70,6 +70,7 @@ func (s *Service) PrepareCopy(
 			}
 			_, had := view.Expand(source)
 			return s.prepareInitialDisks(ctx, i, had, refuseCover)
-		})
+		}
+		return s.createWithVolumes(ctx, i, pendingVolumes(volumes), s.newSettle(i, post.Start), post.Start, by, write, nil)
 	}, nil
 }

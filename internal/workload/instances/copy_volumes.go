@@ -21,18 +21,25 @@ import (
 	"incusd/internal/workload/transferconn"
 )
 
-// newVolumesKey has the IDs of the custom volumes that are created with a copy, from its first command until the one that completes it.
-// The deletion of a failed or interrupted copy extends to them. No client can set the key, because the schema lacks it.
+// newVolumesKey has the IDs of the custom volumes that are created with an instance, from its first command until the one that completes
+// it. The deletion of a failed or interrupted creation extends to them. No client can set the key, because the schema lacks it.
 const newVolumesKey = "volatile.new_volumes"
 
 // OriginKey, of a custom volume that was copied with an instance, has the ID of the original. Like other volatile keys, it is not passed on
 // to exports, backups or further copies.
 const OriginKey = "volatile.copied_from"
 
+// A pendingVolume is a validated custom volume. The call creates it; see entities.Service.PrepareFill.
+type pendingVolume func(context.Context, entities.Filler) error
+
 // A volumeCopy is a validated copy of a custom volume.
 type volumeCopy struct {
 	from   transferconn.CopiedVolume
-	create func(context.Context, entities.Filler) error
+	create pendingVolume
+}
+
+func pendingVolumes(copies []volumeCopy) []pendingVolume {
+	return collect.Map(copies, func(v volumeCopy) pendingVolume { return v.create })
 }
 
 // planVolumes validates the custom volumes of the copy i, and gives its disks their names. source and snap are those of PrepareCopy.
@@ -129,11 +136,12 @@ func (s *Service) planVolume(
 	return volumeCopy{from: transferconn.CopiedVolume{ID: volume.ID}, create: create}, nil
 }
 
-// createWithVolumes is create for an instance with new custom volumes. write creates its root volume and the targets, which correspond
-// to volumes. After a failure or a crash, all of them are complete, or none is left.
+// createWithVolumes is createWith for an instance with new custom volumes. write creates its root volume and the targets, which
+// correspond to volumes, and complete, unless it is nil, follows once those can be used. After a failure or a crash, all of them are
+// complete, or none is left.
 func (s *Service) createWithVolumes(
-	ctx context.Context, i *state.Instance, volumes []volumeCopy, start bool, by *api.EventRequestor,
-	write func(ctx context.Context, targets []storage.Target) error,
+	ctx context.Context, i *state.Instance, volumes []pendingVolume, settle state.InstanceSettle, start bool, by *api.EventRequestor,
+	write func(ctx context.Context, targets []storage.Target) error, complete func() error,
 ) error {
 	writing, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -142,7 +150,6 @@ func (s *Service) createWithVolumes(
 		return err
 	}
 	ids := volumeIDs(targets)
-	settle := s.newSettle(i, start)
 	if len(ids) > 0 {
 		i.Config[newVolumesKey] = strings.Join(ids, ",")
 		collect.Put(&settle.Config, newVolumesKey, "")
@@ -151,13 +158,16 @@ func (s *Service) createWithVolumes(
 		if err := write(writing, targets); err != nil {
 			return finish(cmp.Or(context.Cause(writing), err))
 		}
-		return finish(nil)
+		if err := finish(nil); err != nil || complete == nil {
+			return err
+		}
+		return complete()
 	}))
 }
 
-// beginVolumes is volumeCopy.begin for several volumes. Further calls of finish only return their argument.
+// beginVolumes is pendingVolume.begin for several volumes. Further calls of finish only return their argument.
 func beginVolumes(
-	ctx context.Context, volumes []volumeCopy, interrupt func(error),
+	ctx context.Context, volumes []pendingVolume, interrupt func(error),
 ) (targets []storage.Target, finish func(error) error, err error) {
 	var finishers []func(error) error
 	finish = func(result error) error {
@@ -181,10 +191,10 @@ func beginVolumes(
 
 // begin records the volume as incomplete, and returns where to write it. The caller must pass the result of that to finish, which
 // completes or deletes the volume. interrupt is called if the volume is deleted before that.
-func (v volumeCopy) begin(ctx context.Context, interrupt func(error)) (target storage.Target, finish func(error) error, err error) {
+func (create pendingVolume) begin(ctx context.Context, interrupt func(error)) (target storage.Target, finish func(error) error, err error) {
 	reserved, written, ended := make(chan storage.Target), make(chan error), make(chan error, 1)
 	go func() {
-		ended <- v.create(ctx, func(ctx context.Context, p storage.Pool, volume storage.Volume) error {
+		ended <- create(ctx, func(ctx context.Context, p storage.Pool, volume storage.Volume) error {
 			defer context.AfterFunc(ctx, func() { interrupt(context.Cause(ctx)) })()
 			reserved <- storage.Target{Pool: p, Volume: volume}
 			return <-written
@@ -205,7 +215,7 @@ func volumeIDs(targets []storage.Target) []string {
 	return collect.Map(targets, func(t storage.Target) string { return t.Volume.ID })
 }
 
-// deleteUnusedVolumes deletes the new custom volumes of a copy or a refresh that has failed. One that is attached by now stays.
+// deleteUnusedVolumes deletes the new custom volumes of a request that has failed. One that is attached by now stays.
 func (h *host) deleteUnusedVolumes(ctx context.Context, ids []string) error {
 	for _, id := range ids {
 		row, ok := h.cfg.Store.Local().Entity(id)

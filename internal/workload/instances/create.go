@@ -7,18 +7,17 @@ import (
 	"fmt"
 
 	"incusd/api"
-	"incusd/internal/base/collect"
-	"incusd/internal/config/application"
 	"incusd/internal/config/schema"
 	"incusd/internal/host/storage"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/forwards"
 	"incusd/internal/workload/instances/spec"
 	"incusd/internal/workload/instances/validate"
 )
 
 // PrepareCreate prepares a new instance on this member, and returns its name, which it generates if the request has none.
-// If the task fails, nothing is left of the instance, unless only its start has failed.
+// If the task fails, nothing is left of the instance and its api.InstanceParts, unless only its start has failed.
 func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, project string, post api.InstancesPost, by *api.EventRequestor) (name string, task Task, err error) {
 	if post.Name == "" {
 		post.Name = RandomName(view.View, project)
@@ -29,9 +28,12 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 	if err := schema.CheckMemoryLimit(nil, post.Config); err != nil {
 		return "", nil, err
 	}
-	var draft *state.Instance
+	l := &launch{Service: s, view: view, project: project, post: post, by: by}
+	if l.ports, err = forwards.PlanPublications(view, project, post.ForwardedPorts, by); err != nil {
+		return "", nil, err
+	}
 	if post.Source.Server == "" {
-		draft, err = s.draftNew(ctx, view, project, post, by, func(string) {})
+		err = l.plan(ctx, func(string) {})
 	} else { // the image may have to be downloaded, which is part of the task
 		_, err = parseInstanceType(post.InstanceType)
 		err = cmp.Or(view.PermitOneMore(project), validate.Name(view.View, project, post.Name), err)
@@ -39,27 +41,7 @@ func (s *Service) PrepareCreate(ctx context.Context, view *raftstore.View, proje
 	if err != nil {
 		return "", nil, err
 	}
-	return post.Name, func(ctx context.Context, progress Progress) (err error) {
-		i := draft
-		if i == nil {
-			if i, err = s.draftNew(ctx, view, project, post, by, progress.Under(progressDownload)); err != nil {
-				return err
-			}
-		}
-		settle := s.newSettle(i, post.Start)
-		if post.Terminal && i.Config[application.TerminalKey] == "" {
-			settle.Config = collect.Merge(settle.Config, map[string]string{application.TerminalKey: "true"})
-		}
-		return s.createWith(ctx, state.InstanceCreate{Instance: *i}, settle, post.Start, by, func(i *state.Instance) error {
-			if err := s.unpackImage(ctx, i, progress); err != nil {
-				return err
-			}
-			if err := s.checkNewSettings(ctx, i); err != nil {
-				return err
-			}
-			return s.prepareInitialDisks(ctx, i, nil, refuseCover)
-		})
-	}, nil
+	return post.Name, l.run, nil
 }
 
 // A populateFunc creates the root volume of an instance.

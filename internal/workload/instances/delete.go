@@ -84,6 +84,7 @@ func (r *runner) delete(ctx context.Context, view *state.View, i *state.Instance
 // abandon removes an instance whose creation or deletion has failed.
 func (r *runner) abandon(ctx context.Context, i *state.Instance) error {
 	if i.Phase != state.InstanceDeleting {
+		r.unpublish(ctx, i)
 		err := r.cfg.Propose(ctx, state.KindInstanceDelete, state.InstanceDelete{ID: i.ID, Generation: i.Generation}, nil)
 		if err != nil && !errors.Is(err, api.NotFound) {
 			return err

@@ -22,6 +22,8 @@ type diskSource struct {
 	dir    string
 	// subpath is the source, relative to volume or dir. Symbolic links must not leave those.
 	subpath string
+	// isLocked says that the request is creating the volume, and so holds its exclusive lock.
+	isLocked bool
 }
 
 func (h *host) diskSource(view *state.View, i *state.Instance, device map[string]string) diskSource {
@@ -109,11 +111,13 @@ func (s diskSource) withDir(ctx context.Context, use func(dir string) error) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 	defer cancel()
-	unlock, err := s.host.cfg.VolumeLocks.Lock(ctx, s.volume.ID, lock.Request{Mode: lock.Shared, Purpose: "attach"})
-	if err != nil {
-		return err
+	if !s.isLocked {
+		unlock, err := s.host.cfg.VolumeLocks.Lock(ctx, s.volume.ID, lock.Request{Mode: lock.Shared, Purpose: "attach"})
+		if err != nil {
+			return err
+		}
+		defer unlock()
 	}
-	defer unlock()
 	dir, err := s.host.mountVolume(ctx, s.volume, s.instance)
 	if err != nil {
 		return err

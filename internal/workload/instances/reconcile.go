@@ -202,7 +202,7 @@ func (r *runner) execute(ctx context.Context, d decision) error {
 	case stepWriteBack:
 		return r.writeBack(ctx, d.view)
 	case stepComplete:
-		settle := state.InstanceSettle{ID: r.id, Generation: d.row.Generation, Config: map[string]string{newVolumesKey: ""}}
+		settle := state.InstanceSettle{ID: r.id, Generation: d.row.Generation, Config: map[string]string{newVolumesKey: "", newPortsKey: ""}}
 		return r.cfg.Propose(ctx, state.KindInstanceSettle, settle, nil)
 	case stepDelete:
 		return r.abandon(ctx, d.row)

@@ -92,7 +92,7 @@ func (s *Service) refreshWithVolumes(
 	defer from.close()
 	writing, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	created, finish, err := beginVolumes(ctx, copies, cancel)
+	created, finish, err := beginVolumes(ctx, pendingVolumes(copies), cancel)
 	if err != nil {
 		return err
 	}
