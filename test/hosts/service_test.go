@@ -194,7 +194,7 @@ func TestVolumesOfAServiceInARestrictedProject(t *testing.T) {
 	h.sh("incus stop --force web; incus persist web /srv /link /link/a", "^Storage volume web-srv created with size=2GiB$")
 	h.sh("incus storage volume file pull fast web-srv/a/rows -", "^row\nrow$")
 	h.failsWith("incus persist web /srv", "incus start web --project team")
-	h.failsWith("incus persist web /etc", "choose a smaller --volume-size")
+	h.failsWith("incus persist web /etc", "choose a smaller size")
 	h.sh("incus persist web /etc --volume-size 100MiB 2>&1", "(?s)CA certificates.*size=100MiB")
 }
 

@@ -154,14 +154,14 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if err := applyCreateFlags(ctx, a, c, &post.InstancePut, flags); err != nil {
 		return err
 	}
-	later, err := applyDeviceFlags(ctx, c, &post, flags)
+	service, err := applyDeviceFlags(ctx, a, c, &post, flags)
 	if err != nil {
 		return err
 	}
 	if err := omitSetuidOption(ctx, a, c, post.Devices, flags.volumes); err != nil {
 		return err
 	}
-	post.Start = start && later.isEmpty()
+	post.Start = start && len(service.files) == 0
 	sources, err := image.InstanceSources(ctx, a, c, arg, imageRef, post.Type)
 	if err != nil {
 		return err
@@ -181,8 +181,17 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 		name = client.InstanceOf(op)
 		fmt.Fprintf(a.Stdout, "Instance name is: %s\n", name) // even with --quiet: the name is generated
 	}
-	if !later.isEmpty() {
-		if err := later.complete(ctx, a, c, name, start); err != nil {
+	if len(service.files) > 0 {
+		if err := service.provideFiles(ctx, a, c, name, post.NewVolumes); err != nil {
+			return err
+		}
+	}
+	for _, address := range service.newForwards {
+		a.Infof("Network forward %s created", address)
+	}
+	reportNewVolumes(ctx, a, c, post.NewVolumes)
+	if start && !post.Start {
+		if err := instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start"}); err != nil {
 			return err
 		}
 	}
@@ -190,7 +199,7 @@ func newInstance(ctx context.Context, a *cli.App, imageRef, arg, progressVerb st
 	if err == nil {
 		warnIfNoNetwork(a, instance)
 		warnOfDeniedSetuid(a, arg, instance)
-		warnAboutFailover(ctx, a, c, instance, later.proxied)
+		warnAboutFailover(ctx, a, c, instance, service.proxied)
 		warnAboutApplication(a, arg, instance, warnOfKeptVolumes(ctx, a, c, instance))
 	}
 	if err == nil && start {

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/netip"
 	"net/url"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -63,75 +62,64 @@ func (p publishedPort) hasAddress() bool {
 	return !p.address.IsUnspecified() && !p.address.IsLoopback()
 }
 
-// overlaps reports whether an entry of a forward has one of the listen ports.
-func (p publishedPort) overlaps(entry api.NetworkForwardPort) bool {
-	own, _ := api.ParsePorts(p.listen)
-	other, _ := api.ParsePorts(entry.ListenPort)
-	_, isShared := own.Common(other)
-	return isShared && entry.Protocol == p.protocol
-}
-
-// planPorts returns the values of --publish that become proxy devices, and the forwards for the others. devices are the expanded
-// devices of the new instance. It changes nothing.
-func planPorts(ctx context.Context, c *client.Client, values []string, devices map[string]api.ConfigMap) (
-	proxied []publishedPort, forwards []*publishedForward, err error) {
-	planned := map[netip.Addr]*publishedForward{} // nil for a host's address
+// addPorts adds the values of --publish to a request, as proxy devices and forwarded ports. expanded has all devices of the request.
+func (s *service) addPorts(ctx context.Context, c *client.Client, post *api.InstancesPost, expanded map[string]api.ConfigMap,
+	values []string) error {
+	overlays := map[netip.Addr]string{} // empty for a host's address
 	for _, text := range values {
 		port, err := parsePublish(text)
 		if err != nil {
-			return nil, nil, err
+			return err
 		}
-		f, isPlanned := planned[port.address]
-		if !isPlanned && port.hasAddress() {
-			if f, err = planForward(ctx, c, port.address, devices); err != nil {
-				return nil, nil, err
+		if _, isKnown := overlays[port.address]; !isKnown && port.hasAddress() {
+			overlay, isNew, err := overlayFor(ctx, c, port.address, expanded)
+			if err != nil {
+				return err
 			}
-			planned[port.address] = f
-			if f != nil {
-				forwards = append(forwards, f)
+			overlays[port.address] = overlay
+			if isNew {
+				s.newForwards = append(s.newForwards, port.address.String())
 			}
 		}
-		if f == nil {
-			proxied = append(proxied, port)
+		if overlay := overlays[port.address]; overlay != "" {
+			post.ForwardedPorts = append(post.ForwardedPorts, api.ForwardedPort{
+				Network: overlay, ListenAddress: port.address.String(), Protocol: port.protocol, ListenPort: port.listen, TargetPort: port.target,
+			})
 			continue
 		}
-		if err := f.checkFree(port); err != nil {
-			return nil, nil, err
-		}
-		f.ports = append(f.ports, port)
+		s.proxied = append(s.proxied, port)
+		post.CheckedProxies = append(post.CheckedProxies, addDevice(post.Devices, expanded, port.protocol+"-"+port.listen, port.proxy()))
 	}
-	return proxied, forwards, nil
+	return nil
 }
 
-// planForward returns the forward for an address, without ports, or nil if the address needs a proxy device.
-func planForward(ctx context.Context, c *client.Client, address netip.Addr, devices map[string]api.ConfigMap) (
-	*publishedForward, error) {
+// overlayFor returns the network of the forward for an address, and whether that forward is missing. It returns no network if the
+// address needs a proxy device.
+func overlayFor(ctx context.Context, c *client.Client, address netip.Addr, devices map[string]api.ConfigMap) (
+	overlay string, isNew bool, err error) {
 	overlays, bridges, err := bridgesOf(ctx, c, devices)
 	if err != nil {
-		return nil, err
+		return "", false, err
 	}
 	for _, network := range overlays { // first, because the member that announces a floating address has it as its own
-		existing, _, err := c.NetworkForward(ctx, network, address.String())
-		if err == nil {
-			return &publishedForward{network: network, address: address.String(), before: existing}, nil
-		} else if !errors.Is(err, api.NotFound) {
-			return nil, err
+		if _, _, err := c.NetworkForward(ctx, network, address.String()); !errors.Is(err, api.NotFound) {
+			return network, false, err
 		}
 	}
 	isOwn, isCertain := anyHostHas(ctx, c.WithProject(""), address) // another project may hide the hosts' interfaces
 	switch {
 	case isOwn:
-		return nil, nil
+		return "", false, nil
 	case len(overlays) > 0 && (isCertain || mayManageForwards(ctx, c)):
-		return &publishedForward{network: overlays[0], address: address.String()}, nil
-	case !isCertain: // checkAddress asks the instance's member
-		return nil, nil
+		return overlays[0], true, nil
+	case !isCertain: // the instance's member checks the address
+		return "", false, nil
 	}
 	hint := "attach the instance to an overlay with --network"
 	if len(bridges) > 0 {
 		hint = "convert the bridge: incus network set " + bridges[0] + " bridge.mode=overlay"
 	}
-	return nil, api.Errorf(api.BadRequest, "Cannot publish a port on %s: no host has that address, and a floating one needs an overlay",
+	return "", false, api.Errorf(api.BadRequest, "Cannot publish a port on %s: no host has that address, and a floating one needs an overlay",
 		address).WithHint("%s; for a routed address, add a proxy device with nat=true", hint)
 }
 
@@ -205,116 +193,6 @@ func hostHas(ctx context.Context, host *client.Client, address netip.Addr) (has,
 		}
 	}
 	return false, true, nil
-}
-
-// checkAddress refuses a proxy device on an address that the instance's member lacks. The server accepts any, because one that
-// is only routed to the member works too.
-func checkAddress(ctx context.Context, a *cli.App, c *client.Client, i *api.Instance, address netip.Addr) error {
-	switch has, isVisible, err := hostHas(ctx, memberOf(c, i), address); {
-	case has || err != nil:
-		return err
-	case !isVisible:
-		a.Warnf("the port works only if the instance's host has the address %s, which this project cannot check", address)
-		return nil
-	}
-	return api.Errorf(api.BadRequest, "Cannot publish a port on %s: the instance's host does not have that address", address).
-		WithHint("omit the address, or choose its member with --target; for a routed address, add a proxy device with nat=true")
-}
-
-// A publishedForward has the values of --publish for one listen address on an overlay.
-type publishedForward struct {
-	network, address string
-	ports            []publishedPort
-	// before is the forward before the launch; nil if there was none.
-	before *api.NetworkForward
-}
-
-// checkFree refuses a port that the forward leads to another instance. The port of a deleted instance is free.
-func (f *publishedForward) checkFree(port publishedPort) error {
-	if f.before == nil {
-		return nil
-	}
-	target, hint := f.before.Config[api.ForwardTargetKey], "unset"
-	if n := slices.IndexFunc(f.before.Ports, func(entry api.NetworkForwardPort) bool {
-		return port.overlaps(entry) && !slices.Contains(f.before.DeadTargets, entry.TargetAddress)
-	}); n >= 0 {
-		target, hint = f.before.Ports[n].TargetAddress, "port remove"
-	}
-	if target == "" || slices.Contains(f.before.DeadTargets, target) {
-		return nil
-	}
-	_, name := instanceAt(f.before, target)
-	return api.Errorf(api.Conflict, "Cannot publish %s port %s on %s: the forward leads it to %s",
-		port.protocol, port.listen, f.address, cmp.Or(name, target)).
-		WithHint("choose another port or address, or free it with incus network forward %s; see incus network forward show %s %s",
-			hint, f.network, f.address)
-}
-
-// instanceAt returns the instance at a target address of a forward; its name is "" if there is none.
-func instanceAt(forward *api.NetworkForward, target string) (project, name string) {
-	u, err := url.Parse(forward.TargetInstances[target])
-	if err != nil || u.Path == "" {
-		return "", ""
-	}
-	return cmp.Or(u.Query().Get("project"), api.DefaultProject), path.Base(u.Path)
-}
-
-// otherPorts returns the entries of a forward, without those that lead one of the published ports to the instance.
-func (f *publishedForward) otherPorts(forward *api.NetworkForward, project, instance string) []api.NetworkForwardPort {
-	return slices.DeleteFunc(slices.Clone(forward.Ports), func(entry api.NetworkForwardPort) bool {
-		isPublished := slices.ContainsFunc(f.ports, func(p publishedPort) bool { return p.overlaps(entry) })
-		targetProject, target := instanceAt(forward, entry.TargetAddress)
-		return isPublished && targetProject == project && target == instance
-	})
-}
-
-// apply creates or extends the forward in one request. The server replaces the entries of a deleted instance. Those lead to the new
-// instance already if it has the same static address, and are then replaced here.
-func (f *publishedForward) apply(ctx context.Context, c *client.Client, instance string) error {
-	var added []api.NetworkForwardPort
-	for _, p := range f.ports {
-		added = append(added, api.NetworkForwardPort{
-			Protocol: p.protocol, ListenPort: p.listen, TargetPort: p.target, TargetAddress: instance,
-		})
-	}
-	var refusal error
-	if f.before == nil {
-		post := api.NetworkForwardsPost{ListenAddress: f.address}
-		post.Ports = added
-		refusal = c.CreateNetworkForward(ctx, f.network, post)
-		if !errors.Is(refusal, api.Conflict) {
-			return refusal
-		}
-	}
-	return cli.RetryOnConflict(func() error { // after a refusal, a concurrent launch may have created the forward
-		forward, etag, err := c.NetworkForward(ctx, f.network, f.address)
-		if err != nil {
-			return cmp.Or(refusal, err)
-		}
-		forward.Ports = append(f.otherPorts(forward, c.InProject(), instance), added...)
-		return c.UpdateNetworkForward(ctx, f.network, f.address, forward.NetworkForwardPut, etag)
-	})
-}
-
-// undo removes what apply has added. It reads the forward, because a request that has failed may have taken effect.
-func (f *publishedForward) undo(ctx context.Context, c *client.Client, instance string) error {
-	return cli.RetryOnConflict(func() error {
-		forward, etag, err := c.NetworkForward(ctx, f.network, f.address)
-		if errors.Is(err, api.NotFound) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		kept := f.otherPorts(forward, c.InProject(), instance)
-		switch {
-		case len(kept) == len(forward.Ports):
-			return nil
-		case f.before == nil && len(kept)+len(forward.Config) == 0:
-			return c.DeleteNetworkForward(ctx, f.network, f.address)
-		}
-		forward.Ports = kept
-		return c.UpdateNetworkForward(ctx, f.network, f.address, forward.NetworkForwardPut, etag)
-	})
 }
 
 // warnAboutFailover says if a new instance that asks for automatic failover cannot have it, or would leave its ports behind.

@@ -10,11 +10,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"incusd/api"
 	"incusd/client"
 	"incusd/cmd/incus/internal/cli"
-	"incusd/cmd/incus/internal/instanceops"
+	"incusd/cmd/incus/internal/cmd/file"
+	"incusd/internal/shared/petname"
 	"incusd/internal/shared/textfmt"
 )
 
@@ -96,61 +98,104 @@ func applyProgramFlags(ctx context.Context, a *cli.App, c *client.Client, config
 	return nil
 }
 
-// applyDeviceFlags adds the devices of --publish and --volume to a request. It returns what has to wait for the instance.
-//
-// An existing volume is part of the request, so the server places the instance on its member.
-func applyDeviceFlags(ctx context.Context, c *client.Client, post *api.InstancesPost, flags createFlags) (later lateSteps, err error) {
+// A service has what the client still needs of --volume, --file and --publish once they are in the request.
+type service struct {
+	// files are copied into the new volume filesVolume before the start.
+	files       []providedFile
+	filesVolume api.NewVolume
+	// proxied are the ports of the proxy devices, and newForwards the listen addresses that have no forward yet.
+	proxied     []publishedPort
+	newForwards []string
+}
+
+// applyDeviceFlags adds the devices and the parts of --publish, --volume and --file to a request. The server places the instance on
+// the member of an existing volume, and creates the missing ones.
+func applyDeviceFlags(ctx context.Context, a *cli.App, c *client.Client, post *api.InstancesPost, flags createFlags) (s service, err error) {
 	if len(flags.ports)+len(flags.volumes)+len(flags.files) == 0 {
-		return later, nil
+		return s, nil
 	}
 	expanded, err := profileDevices(ctx, c, post.Profiles)
 	if err != nil {
-		return later, err
+		return s, err
 	}
 	maps.Copy(expanded, post.Devices)
-	later.volumeSize = flags.volumeSize
-	if later.proxied, later.forwards, err = planPorts(ctx, c, flags.ports, expanded); err != nil {
-		return later, err
-	}
-	for _, port := range later.proxied {
-		addDevice(post.Devices, expanded, port.protocol+"-"+port.listen, port.proxy())
+	if err := s.addPorts(ctx, c, post, expanded, flags.ports); err != nil {
+		return s, err
 	}
 	for _, text := range flags.files {
 		f, err := parseFile(text)
 		if err != nil {
-			return later, err
+			return s, err
 		}
-		later.files = append(later.files, f)
+		s.files = append(s.files, f)
 	}
+	plan := &diskPlan{pool: rootDisk(expanded)["pool"], size: flags.volumeSize}
 	for _, text := range flags.volumes {
-		disk, err := parseVolume(text)
-		if err != nil {
-			return later, err
-		}
-		exists := true
-		if pool, isVolume := disk["pool"]; isVolume {
-			disk["pool"] = cmp.Or(pool, rootDisk(expanded)["pool"])
-			volumes, err := volumesByName(ctx, c, disk["pool"])
-			if err != nil {
-				return later, err
-			}
-			if err := checkUnambiguous(volumes[disk["source"]], flags.target); err != nil {
-				return later, err
-			}
-			_, exists = volumes[disk["source"]]
-			if !exists && pool == "" {
-				if err := checkOtherPools(ctx, c, disk); err != nil {
-					return later, err
-				}
-			}
-		}
-		if exists {
-			addDevice(post.Devices, expanded, path.Base(disk["source"]), disk)
-		} else {
-			later.disks = append(later.disks, disk)
+		if err := plan.addVolumeFlag(ctx, c, text, flags.target); err != nil {
+			return s, err
 		}
 	}
-	return later, nil
+	if len(s.files) > 0 {
+		if err := s.addFiles(ctx, c, post, plan); err != nil {
+			return s, err
+		}
+		if post.Ephemeral {
+			a.Warnf("the volume with the copies of --file outlasts the ephemeral instance; delete it with incus storage volume delete")
+		}
+	}
+	plan.addDevices(post.Devices, expanded)
+	post.NewVolumes = plan.volumes
+	if !post.NeedsExtension() {
+		return s, nil
+	}
+	return s, requireParts(ctx, c)
+}
+
+// addVolumeFlag adds the disk for a value of --volume, and its volume if that is missing.
+func (p *diskPlan) addVolumeFlag(ctx context.Context, c *client.Client, text, target string) error {
+	disk, err := parseVolume(text)
+	if err != nil {
+		return err
+	}
+	p.disks = append(p.disks, disk)
+	pool, isVolume := disk["pool"]
+	if !isVolume {
+		return nil
+	}
+	disk["pool"] = cmp.Or(pool, p.pool)
+	volumes, err := volumesByName(ctx, c, disk["pool"])
+	if err != nil {
+		return err
+	}
+	if namesakes, exists := volumes[disk["source"]]; exists {
+		return checkUnambiguous(namesakes, target)
+	}
+	p.addVolume(disk["pool"], disk["source"], "")
+	if pool != "" {
+		return nil
+	}
+	return checkOtherPools(ctx, c, disk)
+}
+
+// addFiles adds the volume of --file, and a read-only disk for each file. The volume is named after the instance, so addFiles
+// generates a missing name.
+func (s *service) addFiles(ctx context.Context, c *client.Client, post *api.InstancesPost, plan *diskPlan) (err error) {
+	if post.Name == "" {
+		taken, err := c.Names(ctx, "instances")
+		if err != nil {
+			return err
+		}
+		post.Name = petname.Generate(func(name string) bool { return slices.Contains(taken, name) })
+	}
+	if plan.existing, err = volumesByName(ctx, c, plan.pool); err != nil {
+		return err
+	}
+	s.filesVolume = plan.addUnusedVolume(post.Name+"-files", filesDescription)
+	for _, f := range s.files {
+		disk := plan.addDisk(s.filesVolume.Name+f.target, f.target)
+		disk["readonly"] = "true"
+	}
+	return nil
 }
 
 // checkUnambiguous refuses volumes that share a name, unless the target is a member. Placement would choose the data by chance.
@@ -164,81 +209,43 @@ func checkUnambiguous(volumes []api.StorageVolume, target string) error {
 		WithHint("choose one with --target, or rename the other volumes")
 }
 
-// lateSteps are the parts of a launch that follow the creation of the instance, because they depend on its member or its address.
-type lateSteps struct {
-	// disks and files need new volumes.
-	disks      []api.ConfigMap
-	files      []providedFile
-	volumeSize string
-	// proxied are the ports of the proxy devices, whose addresses the member must have.
-	proxied []publishedPort
-	// forwards need the instance's address.
-	forwards []*publishedForward
-}
-
-func (l lateSteps) isEmpty() bool {
-	return len(l.disks)+len(l.files)+len(l.forwards) == 0 && !slices.ContainsFunc(l.proxied, publishedPort.hasAddress)
-}
-
-func (l lateSteps) run(ctx context.Context, a *cli.App, c *client.Client, name string) error {
+// provideFiles copies the files of --file into their volume, which is the only part of a launch that the server cannot do. If that
+// fails, it deletes the new instance and its new volumes.
+func (s service) provideFiles(ctx context.Context, a *cli.App, c *client.Client, name string, volumes []api.NewVolume) error {
 	i, _, err := c.Instance(ctx, name)
 	if err != nil {
 		return err
 	}
-	for _, port := range l.proxied {
-		if !port.hasAddress() {
-			continue
-		}
-		if err := checkAddress(ctx, a, c, i, port.address); err != nil {
-			return err
-		}
-	}
-	for _, f := range l.forwards {
-		if err := f.apply(ctx, c, name); err != nil {
-			return err
-		}
-		if f.before == nil {
-			a.Infof("Network forward %s created", f.address)
-		}
-	}
-	if len(l.disks)+len(l.files) == 0 {
+	member := memberOf(c, i)
+	failure := s.copyFiles(ctx, member)
+	if failure == nil {
 		return nil
 	}
-	if i.Ephemeral && len(l.files) > 0 {
-		a.Warnf("the volume with the copies of --file outlasts the ephemeral instance; delete it with incus storage volume delete")
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // it outlasts an interrupt
+	defer cancel()
+	op, refusal := c.DeleteInstance(ctx, name)
+	if err := a.Await(ctx, c, op, refusal); err != nil {
+		a.Warnf("%s is incomplete, and could not be deleted: %v", name, err)
+		return failure
 	}
-	return addVolumes(ctx, a, c, name, l.volumeSize, func(v *newVolumes) error {
-		for _, disk := range l.disks {
-			if err := v.addDisk(ctx, disk); err != nil {
-				return err
-			}
+	for _, v := range volumes {
+		if err := member.DeleteStorageVolume(ctx, v.Pool, v.Name); err != nil {
+			a.Warnf("the new volume %q could not be deleted: %v", v.Name, err)
 		}
-		if err := v.provide(ctx, l.files); err != nil {
-			return err
-		}
-		return cli.RetryOnConflict(func() error { return v.attach(ctx, a, c) })
-	})
+	}
+	return failure
 }
 
-// complete runs the steps for a new instance, and starts it if asked to. If a step fails, it deletes the instance and
-// its ports.
-func (l lateSteps) complete(ctx context.Context, a *cli.App, c *client.Client, name string, start bool) error {
-	if err := l.run(ctx, a, c, name); err != nil {
-		ctx, cancel := cleanupContext(ctx)
-		defer cancel()
-		for _, f := range l.forwards {
-			if left := f.undo(ctx, c, name); left != nil {
-				a.Warnf("the forward %s of network %s may still have ports of %s: %v", f.address, f.network, name, left)
-			}
-		}
-		op, refusal := c.DeleteInstance(ctx, name)
-		if left := a.Await(ctx, c, op, refusal); left != nil {
-			a.Warnf("%s is incomplete, and could not be deleted: %v", name, left)
-		}
+func (s service) copyFiles(ctx context.Context, member *client.Client) error {
+	volume, err := file.OpenVolume(ctx, member, s.filesVolume.Pool, s.filesVolume.Name)
+	if err != nil {
 		return err
 	}
-	if !start {
-		return nil
+	defer volume.Close()
+	for _, f := range s.files {
+		if err := volume.Provide(f.source, f.target); err != nil {
+			return err
+		}
 	}
-	return instanceops.SetState(ctx, a, c, name, api.InstanceStatePut{Action: "start"})
+	return nil
 }

@@ -63,22 +63,20 @@ func persist(ctx context.Context, a *cli.App, c *client.Client, name, size strin
 			a.Warnf("the volume hides %q of later images, so updates will not replace its users, CA certificates or defaults", dir)
 		}
 	}
-	err = addVolumes(ctx, a, c, name, size, func(v *newVolumes) error {
-		if err := v.addDisksFor(ctx, dirs, files); err != nil {
-			return err
-		}
-		post := api.InstancePersistPost{Devices: map[string]api.ConfigMap{}}
-		v.addDevices(post.Devices, v.instance.ExpandedDevices)
-		op, err := c.PersistInstanceFiles(ctx, name, post)
-		if err != nil {
-			return err
-		}
-		_, err = a.Wait(ctx, c, op, "Persisting "+name)
-		v.pending = ctx.Err() != nil
+	post, err := persistRequest(ctx, c, i, size, dirs, files)
+	if err != nil {
 		return err
-	})
-	if err != nil || !instanceops.IsActive(i.StatusCode) {
+	}
+	op, err := c.PersistInstanceFiles(ctx, name, post)
+	if err != nil {
 		return err
+	}
+	if _, err := a.Wait(ctx, c, op, "Persisting "+name); err != nil {
+		return err
+	}
+	reportNewVolumes(ctx, a, c, post.NewVolumes)
+	if !instanceops.IsActive(i.StatusCode) {
+		return nil
 	}
 	return checkStillRunning(ctx, c, i)
 }
@@ -211,25 +209,46 @@ func splitByType(ctx context.Context, c *client.Client, i *api.Instance, paths [
 	return dirs, files, nil
 }
 
-// addDisksFor creates a volume for each directory and one for all files, and adds their disks.
-func (v *newVolumes) addDisksFor(ctx context.Context, dirs, files []string) error {
-	for _, dir := range dirs {
-		if volume, ok := keptVolume(v.existing, v.instance.Name, dir); ok {
-			message, hint := describeKept(v.instance, volume, dir)
-			return api.Errorf(api.Conflict, "%s", message).WithHint("%s", hint)
-		}
-		if err := v.addDisk(ctx, v.disk(v.unusedName(path.Base(dir)), dir)); err != nil {
-			return err
-		}
+// persistRequest returns the request with a volume for each directory, and one for all files.
+func persistRequest(ctx context.Context, c *client.Client, i *api.Instance, size string, dirs, files []string) (
+	post api.InstancePersistPost, err error) {
+	plan := &diskPlan{pool: rootDisk(i.ExpandedDevices)["pool"], size: size}
+	if plan.existing, err = volumesByName(ctx, c, plan.pool); err != nil {
+		return post, err
 	}
+	for _, dir := range dirs {
+		if volume, ok := keptVolume(plan.existing, i.Name, dir); ok {
+			message, hint := describeKept(i, volume, dir)
+			return post, api.Errorf(api.Conflict, "%s", message).WithHint("%s", hint)
+		}
+		plan.addDisk(plan.addUnusedVolume(i.Name+"-"+path.Base(dir), "").Name, dir)
+	}
+	if err := plan.addFileDisks(ctx, c, i, files); err != nil {
+		return post, err
+	}
+	post = api.InstancePersistPost{Devices: map[string]api.ConfigMap{}, NewVolumes: plan.volumes}
+	plan.addDevices(post.Devices, maps.Clone(i.ExpandedDevices))
+	if len(post.NewVolumes) == 0 {
+		return post, nil
+	}
+	return post, requireParts(ctx, c)
+}
+
+// addFileDisks adds a disk for each file. Unless the instance has a volume for single files, it adds one: a volume that a deleted
+// instance has left may have the only copy of a secret.
+func (p *diskPlan) addFileDisks(ctx context.Context, c *client.Client, i *api.Instance, files []string) error {
 	if len(files) == 0 {
 		return nil
 	}
-	volume, err := v.filesVolume(ctx)
-	if err != nil {
-		return err
+	volume := p.filesVolumeOf(i)
+	if volume == "" {
+		volume = p.addUnusedVolume(i.Name+"-files", filesDescription).Name
+		for _, name := range files {
+			p.addDisk(volume+name, name)
+		}
+		return nil
 	}
-	session, err := file.OpenVolume(ctx, v.member, v.pool, volume)
+	session, err := file.OpenVolume(ctx, memberOf(c, i), p.pool, volume)
 	if err != nil {
 		return err
 	}
@@ -239,9 +258,24 @@ func (v *newVolumes) addDisksFor(ctx context.Context, dirs, files []string) erro
 		if err != nil {
 			return err
 		}
-		v.disks = append(v.disks, v.disk(volume+unused, name))
+		p.addDisk(volume+unused, name)
 	}
 	return nil
+}
+
+// filesVolumeOf returns the volume for single files that only the instance uses; nothing if there is none.
+func (p *diskPlan) filesVolumeOf(i *api.Instance) string {
+	isOwn := func(volume api.StorageVolume) bool {
+		isLocal := i.Location == "none" || volume.Location == i.Location
+		return isLocal && volume.Description == filesDescription && len(volume.UsedBy) == 1
+	}
+	for _, disk := range i.Devices {
+		attached, _, _ := strings.Cut(disk["source"], "/")
+		if disk["pool"] == p.pool && slices.ContainsFunc(p.existing[attached], isOwn) {
+			return attached
+		}
+	}
+	return ""
 }
 
 // unusedPath returns name, with a number if the volume has that file. The file of a removed disk may have the only copy of its changes.
