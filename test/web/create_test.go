@@ -24,16 +24,17 @@ func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 	const key = "ssh-ed25519 AAAA jane's laptop"
 	b := administrator(s)
 	b.follow("create")
-	b.fill("name=shell", "environment=GREETING=it's $me", "memory/amount=256", "network:net0", "directory=/srv/my data")
+	b.fill("name=manual", "environment=GREETING=it's $me", "memory/amount=256", "network:net0", "directory=/srv/my data")
 	b.fill("publish", "port=80", "listenPort=8080", "address=192.0.2.50", "backup")
 	b.fill("description=My shop", "profile:small", "autostart:true", "disk/amount=2", "size/amount=1", "sshKey="+key)
-	commands := b.sees(".command pre", "(?s)incus create tiny shell .*backup create.*")
-	said := servers.Must(t, "", append(s.Env(), "PATH="+s.Bin+":"+os.Getenv("PATH")), "sh", "-exc", "exec 2>&1\n"+commands)
-	if !strings.Contains(said, "shell-data size=1GiB --target m1") {
-		t.Errorf("the volume is not created on the container's member: %s", said)
-	}
-	// The form may have seen shell-data before its attachment, and then has dropped the size for that kept volume.
-	b.fill("name=page", "listenPort=8081", "size/amount=1")
+	commands := b.sees(".command pre", "(?s)incus launch tiny manual .*backup create.*")
+	servers.Must(t, "", append(s.Env(), "PATH="+s.Bin+":"+os.Getenv("PATH")), "sh", "-exc", "exec 2>&1\n"+commands)
+	// The form may have seen manual-data before its attachment, and then has dropped the size for that kept volume.
+	b.fill("name=page", "size/amount=1")
+	b.fails("Create page", "the forward leads it to manual")
+	want(s, "manual", "list -c n -f csv")
+	want(s, "manual-data", "storage volume list local type=custom -c n -f csv")
+	b.fill("listenPort=8081")
 	b.confirm("Create page")
 	b.sees(".facts", `Addresses\s+10\.7\.0\.`)
 	b.sees(".facts", `Published at\s+192\.0\.2\.50, port 8081/tcp\n`)
@@ -41,25 +42,33 @@ func TestFormCreatesPublishesAndBacksUpLikeItsCommands(t *testing.T) {
 		text := s.Incus("config", "show", name) + s.Incus("storage", "volume", "get", "local", name+"-data", "size")
 		return strings.ReplaceAll(regexp.MustCompile(`(?m)^  volatile\..*\n`).ReplaceAllString(text, ""), name, "NAME")
 	}
-	if page, shell := describe("page"), describe("shell"); page != shell || !strings.Contains(page, "it's $me") {
-		t.Errorf("the form has created\n%s\nand its commands\n%s", page, shell)
+	if page, manual := describe("page"), describe("manual"); page != manual || !strings.Contains(page, "it's $me") {
+		t.Errorf("the form has created\n%s\nand its commands\n%s", page, manual)
 	}
 	want(s, "My shop,256MiB,true,2GiB", "list page -f csv -c d,limits.memory,boot.autostart,devices:root.size")
 	want(s, key, "file pull page/root/.ssh/authorized_keys -")
 	b.follow("forwards")
 	b.follow("forwards/net0/192.0.2.50")
-	b.sees("[aria-label=Ports] tbody", `8080/tcp\s+10\.7\.0\.\d+\s+80\s+shell\s[^$]*8081/tcp\s+10\.7\.0\.\d+\s+80\s+page\s`)
+	b.sees("[aria-label=Ports] tbody", `8080/tcp\s+10\.7\.0\.\d+\s+80\s+manual\s[^$]*8081/tcp\s+10\.7\.0\.\d+\s+80\s+page\s`)
 
 	b.visit("create")
-	b.fill("name=other", "network:net0", "publish", "port=22", "address=192.0.2.51")
+	b.fill("name=other", "network:net0", "publish", "port=22, 443", "address=192.0.2.51")
 	b.confirm("Create other")
 	want(s, "192.0.2.50,2\n192.0.2.51,1", "network forward list net0 -c lp -f csv")
 	b.visit("create")
 	b.fill("name=other", "network:br0", "publish", "port=2222")
-	b.fails("Create other", `already exists.*These commands were not run.*incus start other`)
+	b.fails("Create other", `already exists`)
 	b.fill("name=proxied")
 	b.confirm("Create proxied")
 	want(s, "tcp:0.0.0.0:2222", "config device get proxied port-2222 listen")
+	b.visit("create")
+	b.fill("name=second", "network:br0", "directory=/data", "publish", "port=2222")
+	b.fails("Create second", "address already in use")
+	want(s, "", "list second -c n -f csv")
+	b.fill("environment=NOEQ")
+	b.sees("form .notice", `"NOEQ" of the environment is not NAME=VALUE`)
+	b.fill("environment=EMPTY=")
+	b.sees("form .notice", "EMPTY has no value")
 
 	write := func(text string) { s.Incus("exec", "page", "--", "sh", "-c", "echo "+text+" > '/srv/my data/file'") }
 	write("saved")
@@ -87,7 +96,7 @@ func runProtectedApplication(s *servers.Server, b *browser, image []string) {
 	b.fill("name=shop", "directory=/data", "publish", "port=80", "listenPort=8088", "protect", "backup")
 	b.confirm("Create shop")
 	want(s, "RUNNING,shop-data,tcp:0.0.0.0:8088,1m,,", // the default schedule needs no keys
-		"list shop -f csv -c s,devices:data.source,devices:port-8088.listen,replication.interval,backups.schedule,backups.keep")
+		"list shop -f csv -c s,devices:shop-data.source,devices:port-8088.listen,replication.interval,backups.schedule,backups.keep")
 	b.sees(".facts", `(?s)Published at\s+m1, port 8088/tcp.*Replica\s+replicated, on m2\s+Backup\s+\d+ \w+ ago`)
 	b.follow("containers/default/shop/backups")
 	b.sees("tbody", "local/shop-data")
@@ -107,11 +116,16 @@ func TestApplicationIsPulledUpdatedAndItsPullCancelled(t *testing.T) {
 	s := newCluster(t, 2, 2)[0]
 	addRepository(s)
 	b := administrator(s)
-	form := []string{"origin:registry", "registry=" + r.URL, "image=team/app", "target:m1"}
+	form := []string{"origin:registry", "registry=" + strings.TrimPrefix(r.URL, "https://"), "image=team/app", "target:m1"}
 	runProtectedApplication(s, b, form)
 	b.follow("create")
-	b.fill(append(form, "name=app")...)
+	b.fill("origin:local")
+	b.sees("[name=image]:invalid", "Choose an image")
+	b.fill("image:" + regexp.MustCompile(`(?m)^\w{12},$`).FindString(s.Incus("image", "list", "-c", "fl", "-f", "csv"))[:12])
+	b.sees("form:not(:has([name=sshKey]))", "Data and access")
+	b.fill(append(form, "name=app", "environment=EMPTY=")...)
 	b.confirm("Create app")
+	want(s, "EMPTY", "config get app oci.empty_variables")
 	b.sees(".notice", "keeps data in /data, which is on the root disk")
 	b.follow("containers/default/app/logs")
 	b.sees(".log", "version one")

@@ -1,23 +1,22 @@
 // The steps that create a container from the values of the form.
 
-import { get, path } from "../core/api.js";
+import { asAPIError, get, path } from "../core/api.js";
 import { isClustered } from "../core/cluster.js";
 import { containerURL } from "../core/containers.js";
 import { incus, pairs } from "../core/format.js";
 import * as sources from "../core/sources.js";
 import { parsePairs, withoutEmpty } from "../widgets/fields.js";
 import { backUpStep, defaultRetention, defaultSchedule } from "./backups.js";
-import { stateStep } from "./containers.js";
-import { addDeviceStep, rootDisk } from "./devices.js";
-import { imageSource } from "./image_source.js";
+import { rootDisk } from "./devices.js";
+import { imageSource, isApplication } from "./image_source.js";
 import { targetParameter } from "./placement.js";
-import { publishStep } from "./ports.js";
+import { portPart } from "./ports.js";
 import { defaultInterval } from "./replicas.js";
-import { attachable, createVolumeStep, volumeURL } from "./volumes.js";
+import { attachable } from "./volumes.js";
 
 /** @import {Identity} from "../core/containers.js" */
 /** @import {Step} from "../core/tasks.js" */
-/** @import {Config, Container, Image, Network, Operation, Project, Volume} from "../core/types.js" */
+/** @import {Config, Image, Network, Operation, Project, Volume} from "../core/types.js" */
 /** @import {Values} from "../widgets/fields.js" */
 
 /**
@@ -34,6 +33,22 @@ import { attachable, createVolumeStep, volumeURL } from "./volumes.js";
  * @property {string} [defaultRepository] its schedule backs up the container, which then needs no keys for that
  */
 
+/**
+ * A Part is what a volume or a port adds to the request and to the command.
+ * @typedef {{flags?: string[], devices?: Record<string, Config>, body?: object}} Part
+ */
+
+/** @type {(environment: string | undefined) => string[]} a key without a value would merely be unset */
+const emptyVariables = (environment) => Object.entries(parsePairs(environment)).flatMap(([name, value]) => (value ? [] : [name]));
+
+/** @type {(draft: Draft) => string} */
+export function needsValidEnvironment({ values, images }) {
+  const unpaired = values.environment?.split("\n").find((line) => line.trim() && !/^\s*[^\s=][^=]*=/.test(line));
+  if (unpaired) return `The line "${unpaired.trim()}" of the environment is not NAME=VALUE.`;
+  const [empty] = isApplication(values, images) ? [] : emptyVariables(values.environment);
+  return empty ? `The variable ${empty} has no value, which only an application supports.` : "";
+}
+
 /** @type {(values: Values, defaultRepository: string | undefined) => Config} */
 function configOf({ cpus, memory, autostart, environment, protect, failover, backup, repository }, defaultRepository) {
   const needsSchedule = defaultRepository ? undefined : backup;
@@ -43,6 +58,7 @@ function configOf({ cpus, memory, autostart, environment, protect, failover, bac
     "limits.memory": memory?.trim(),
     "boot.autostart": autostart,
     ...Object.fromEntries(variables),
+    "oci.empty_variables": emptyVariables(environment).join(","),
     "replication.interval": protect && defaultInterval,
     "replication.failover": failover && "auto",
     "backups.repository": needsSchedule && repository,
@@ -68,98 +84,83 @@ function newVolumeName({ container: c, volumes }) {
   return name;
 }
 
-/** @type {(draft: Draft, data?: Config) => Step} data is the disk of an existing volume */
-function createStep({ values, container: c, images, inherited, defaultRepository }, data) {
-  const { pool, network, target, disk, profile, description } = values;
+/** @type {(draft: Draft) => Part} the daemon creates a new volume on the member that it chooses for the container */
+function volumePart(draft) {
+  const directory = draft.values.directory?.trim();
+  if (!directory) return {};
+  const kept = chosenVolume(draft);
+  const { pool, name } = kept ?? { pool: draft.pool, name: newVolumeName(draft) };
+  const { size } = draft.values;
+  return {
+    flags: ["--volume", `${pool}/${name}:${directory}`, ...(size ? ["--volume-size", size] : [])],
+    devices: { [name.slice(0, 56)]: { type: "disk", pool, source: name, path: directory } }, // the name that the client gives it
+    body: kept ? {} : { new_volumes: [{ pool, name, size }] },
+  };
+}
+
+/** @type {(draft: Draft) => Promise<void>} throws if a new volume would take the place of a kept one that the form has not offered */
+async function requireNoKeptVolume(draft) {
+  if (draft.values.kept || !draft.values.directory?.trim()) return;
+  const [unseen] = keptVolumes({ ...draft, volumes: attachable(draft.project, await sources.volumes.load(undefined)) });
+  if (unseen) throw new Error(`The unused volume ${unseen.name} may have earlier data. Choose whether to use it, and try again.`);
+}
+
+const addKeyScript = 'umask 077; mkdir -p /root/.ssh; printf "\\n%s\\n" "$1" >> /root/.ssh/authorized_keys';
+
+/** @type {(draft: Draft) => Step} is one request, which leaves nothing behind unless only the start fails */
+function launchStep(draft) {
+  const { values, container: c, images, inherited, defaultRepository } = draft;
+  const { pool, network, disk, profile, description } = values;
+  const kept = chosenVolume(draft);
+  const target = kept && isClustered() ? kept.location : values.target;
+  const sshKey = values.sshKey?.trim();
   const [rootName = "root", root] = pool ? ["root", { type: "disk", path: "/", pool }] : rootDisk(inherited);
   const profiles = profile ? ["default", profile] : undefined;
   const { source, argument, preamble } = imageSource(values, images);
   const config = configOf(values, defaultRepository);
+  const volume = volumePart(draft);
+  const port = values.publish ? portPart(draft.network, values) : {};
   const devices = {
     ...((pool || disk) && { [rootName]: { ...root, ...withoutEmpty({ size: disk }) } }),
     ...(network && { eth0: { type: "nic", name: "eth0", network } }),
-    ...(data && { data }),
+    ...volume.devices,
+    ...port.devices,
   };
+  const parts = { ...volume.body, ...port.body, ...(sshKey && { ssh_keys: [sshKey] }) };
+  const body = { name: c.name, source, description, profiles, config, devices, start: true, ...parts };
+
   const options = withoutEmpty({ storage: pool, network, target, description, device: disk && `${rootName},size=${disk}` });
   const flags = [
-    ...Object.entries(options),
-    ...(profiles ?? []).map((name) => ["profile", name]),
-    ...pairs(data ?? {}).map((pair) => ["device", `data,${pair}`]),
-  ].flatMap(([flag, value]) => [`--${flag}`, value]);
-  const url = path`/1.0/instances?project=${c.project}` + targetParameter(target);
+    ...Object.entries(options).flatMap(([flag, value]) => [`--${flag}`, value]),
+    ...(profiles ?? []).flatMap((name) => ["--profile", name]),
+    ...(volume.flags ?? []),
+    ...(port.flags ?? []),
+    ...pairs(config).flatMap((pair) => ["-c", pair]),
+  ];
+  const addKey = sshKey ? `\n${incus(c.project, "exec", c.name, "--", "sh", "-ec", addKeyScript, "sh", sshKey)}` : "";
   return {
-    command: preamble + incus(c.project, "create", argument || "IMAGE", c.name, ...flags, ...pairs(config).flatMap((pair) => ["-c", pair])),
-    run: (task) => task.request("POST", url, { name: c.name, source, description, profiles, config, devices }),
-  };
-}
-
-/**
- * withDataVolume creates the container, and then its volume on the member that the cluster has chosen. If the volume fails, it
- * deletes the new container, which would otherwise write its data to the root disk.
- * @type {(draft: Draft, directory: string) => Step}
- */
-function withDataVolume(draft, directory) {
-  const { values, container: c, pool } = draft;
-  const volume = { ...c, pool, name: newVolumeName(draft), location: "" };
-  const target = isClustered() ? ` --target "$(${incus(c.project, "list", `^${c.name}$`, "-c", "L", "-f", "csv")})"` : "";
-  const creation = createStep(draft);
-  const attachment = addDeviceStep(c, "data", "disk", { pool, source: volume.name, path: directory });
-  return {
-    command: [creation.command, createVolumeStep(volume, values.size).command + target, attachment.command].join("\n"),
+    command: preamble + incus(c.project, "launch", argument || "IMAGE", c.name, ...flags) + addKey,
     async run(task) {
-      const latest = attachable(draft.project, await sources.volumes.load(undefined));
-      const [unseen] = values.kept ? [] : keptVolumes({ ...draft, volumes: latest });
-      if (unseen) throw new Error(`The unused volume ${unseen.name} may have earlier data. Choose whether to use it, and try again.`);
-      await creation.run(task);
-      const created = [containerURL(c)];
+      await requireNoKeptVolume(draft);
       try {
-        /** @type {Container} */
-        const { location } = await get(containerURL(c));
-        await createVolumeStep({ ...volume, location }, values.size).run(task);
-        created.push(volumeURL({ ...volume, location }));
-        await attachment.run(task);
+        /** @type {Operation} */
+        const { metadata } = await task.request("POST", path`/1.0/instances?project=${c.project}` + targetParameter(target), body);
+        task.note(metadata?.warning);
       } catch (error) {
-        for (const url of created) {
-          await task.request("DELETE", url).catch(() => task.note(`The incomplete ${c.name} or its volume remains.`));
-        }
+        const wasAccepted = asAPIError(error).status === 0;
+        if (wasAccepted && (await get(containerURL(c)).catch(() => null)))
+          task.note(`${c.name} exists. Its page has its state and its logs.`);
         throw error;
       }
     },
   };
 }
 
-/** @type {(draft: Draft, directory: string) => Step} a kept volume decides the container's member */
-function withData(draft, directory) {
-  const kept = chosenVolume(draft);
-  if (!kept) return directory ? withDataVolume(draft, directory) : createStep(draft);
-  const values = { ...draft.values, target: isClustered() ? kept.location : "" };
-  return createStep({ ...draft, values }, { type: "disk", pool: kept.pool, source: kept.name, path: directory });
-}
-
-/** @type {(c: Identity, key: string) => Step} works without cloud-init, which most images lack */
-function sshKeyStep(c, key) {
-  const command = ["sh", "-ec", 'umask 077; mkdir -p /root/.ssh; printf "\\n%s\\n" "$1" >> /root/.ssh/authorized_keys', "sh", key];
-  return {
-    command: incus(c.project, "exec", c.name, "--", ...command),
-    async run(task) {
-      /** @type {Operation} */
-      const { metadata } = await task.request("POST", containerURL(c, "/exec"), { command });
-      if (metadata?.return !== 0) throw new Error(`The SSH key was not added: the command has exited with ${metadata?.return}`);
-    },
-  };
-}
-
 /**
- * createSteps start the container only when it is complete, so that its program never writes data to the wrong disk.
+ * createSteps end with the first backup, which is harmless to lose: the container has its schedule by then.
  * @type {(draft: Draft) => Step[]}
  */
 export function createSteps(draft) {
-  const { directory = "", sshKey = "", publish, backup, repository = draft.defaultRepository ?? "" } = draft.values;
-  return [
-    withData(draft, directory.trim()),
-    ...(publish ? [publishStep(draft.container, draft.network, draft.values)] : []),
-    stateStep(draft.container, "start"),
-    ...(sshKey.trim() ? [sshKeyStep(draft.container, sshKey.trim())] : []),
-    ...(backup ? [backUpStep(draft.container, repository)] : []),
-  ];
+  const { backup, repository = draft.defaultRepository ?? "" } = draft.values;
+  return [launchStep(draft), ...(backup ? [backUpStep(draft.container, repository)] : [])];
 }

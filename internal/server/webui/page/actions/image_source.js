@@ -30,6 +30,16 @@ const remotes = {
 /** @type {(image: Image) => string} */
 export const imageName = (image) => image.aliases?.[0]?.name ?? image.fingerprint.slice(0, 12);
 
+/** @type {(localImages: Image[], name: string) => Image | undefined} */
+const imageNamed = (localImages, name) => localImages.find((image) => imageName(image) === name);
+
+/** @type {(values: Values, localImages: Image[]) => boolean} whether the values of imageFields name the image of an application */
+export const isApplication = ({ origin = "", image = "" }, localImages) =>
+  (remotes[origin]?.protocol ?? imageNamed(localImages, image)?.properties?.type) === "oci";
+
+/** @type {(typed: string) => string} */
+const serverURL = (typed) => typed.trim().replace(/^(?!\w+:\/\/)(?=.)/, "https://");
+
 /** @type {(origin: string) => [string, string]} */
 export const remoteChoice = (origin) => [origin, remotes[origin].title];
 
@@ -81,8 +91,15 @@ export function imageFields({ origin = "", project = "default", registry = "" },
     const description = image.properties?.description;
     return /** @type {[string, string]} */ ([imageName(image), description ? `${imageName(image)} (${description})` : imageName(image)]);
   });
-  const { protocol, example, server = registry.trim() } = remotes[origin] ?? {};
-  const address = { required: true, placeholder: "https://…", pattern: "https://[^@]+", defaultValue: defaults.registry };
+  const { protocol, example, server = serverURL(registry) } = remotes[origin] ?? {};
+  const address = {
+    required: true,
+    placeholder: "https://…",
+    pattern: "(?!\\s*http:)[^@]+",
+    title: "An HTTPS address without a user name or password",
+    defaultValue: defaults.registry,
+  };
+  if (localImages.length !== 1 || !localImages[0].aliases?.length) described.unshift(["", "Choose an image"]);
   const help = "Without a user name or password. The project's images.registry keys provide those.";
   return [
     choiceField("origin", "Image source", origins),
@@ -102,11 +119,11 @@ export function imageFields({ origin = "", project = "default", registry = "" },
 export function imageSource({ origin = "", image = "", registry = "" }, localImages) {
   const name = image.trim();
   if (!(origin in remotes)) {
-    const fingerprint = localImages.find((candidate) => imageName(candidate) === name)?.fingerprint;
+    const fingerprint = imageNamed(localImages, name)?.fingerprint;
     const isAmbiguous = /^-|:/.test(name); // the client would read a flag or a remote
     return { source: origin ? { type: "image", fingerprint } : undefined, argument: isAmbiguous ? fingerprint : name, preamble: "" };
   }
-  const { protocol, server = registry.trim() } = remotes[origin];
+  const { protocol, server = serverURL(registry) } = remotes[origin];
   const preamble = !remotes[origin].server ? `${incus("", "remote", "add", origin, server, "--protocol", protocol)}\n` : "";
   return { source: { type: "image", mode: "pull", protocol, server, alias: name }, argument: `${origin}:${name}`, preamble };
 }

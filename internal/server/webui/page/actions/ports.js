@@ -2,7 +2,7 @@
 
 import { asAPIError, path } from "../core/api.js";
 import { isAdministrator, isClustered, needsQuorum, targets } from "../core/cluster.js";
-import { incus, qualified } from "../core/format.js";
+import { incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
 import * as sources from "../core/sources.js";
@@ -20,6 +20,7 @@ import { targetFlag, targetParameter } from "./placement.js";
 /** @import {Config, Container, Forward, ForwardPort, Network, NetworkForward, Project} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
 /** @import {Values} from "../widgets/fields.js" */
+/** @import {Part} from "./create.js" */
 
 /** @typedef {Pick<NetworkForward, "network" | "listen_address" | "location">} ForwardIdentity */
 
@@ -54,11 +55,14 @@ export const forwardWords = (f, verbs, ...args) => [
   ...targetFlag(f.location),
 ];
 
+/** @type {(typed: string) => string} the API accepts no spaces */
+const portList = (typed) => (typed.replace(/\s*-\s*/g, "-").match(/[^\s,]+/g) ?? []).join(",");
+
 /** @param {Values} values */
 const portsOf = ({ protocol = "tcp", port = "", listenPort = "" }) => ({
   protocol,
-  port: port.trim(),
-  listenPort: listenPort.trim() || port.trim(),
+  port: portList(port),
+  listenPort: portList(listenPort) || portList(port),
 });
 
 /** @type {(f: ForwardIdentity, to: Identity, values: Values) => Step} creates the forward if necessary; the name may be an address */
@@ -81,13 +85,13 @@ function forwardStep(f, to, values) {
   };
 }
 
-const portPattern = "\\s*[0-9]+([,\\-][0-9]+)*\\s*";
+const portFormat = { pattern: "\\s*\\d+((\\s*[,\\-]\\s*|\\s+)\\d+)*\\s*", title: "Numbers and ranges, such as 80, 443, 8000-8010" };
 
 /** @param {Values} values */
 const portFields = ({ port }) =>
   fieldRow(
-    textField("port", "Port in the container", { pattern: portPattern, required: true, placeholder: "80" }),
-    textField("listenPort", "Public port", { pattern: portPattern, placeholder: port || "80" }),
+    textField("port", "Port in the container", { ...portFormat, required: true, placeholder: "80" }),
+    textField("listenPort", "Public port", { ...portFormat, placeholder: port || "80" }),
     choiceField("protocol", "Protocol", [
       ["tcp", "TCP"],
       ["udp", "UDP"],
@@ -113,19 +117,40 @@ export const publishFields = (network, values) => [
     : note("It opens on the container's member. On an overlay network, the address would follow the container."),
 ];
 
+/** @type {(network: Network | undefined, values: Values) => Config} the options of the proxy device for a port */
+function proxyOptions(network, values) {
+  const { protocol, port, listenPort } = portsOf(values);
+  const listen = `${protocol}:0.0.0.0:${listenPort}`;
+  if (network?.type === "bridge") return { listen, connect: `${protocol}:0.0.0.0:${port}`, nat: "true" };
+  return { listen, connect: `${protocol}:127.0.0.1:${port}` };
+}
+
 /**
  * publishStep uses a forward on an overlay, because that follows the container to other members.
  * @type {(c: Identity, network: Network | undefined, values: Values) => Step}
  */
-export function publishStep(c, network, values) {
-  if (network && isOverlay(network)) {
-    return forwardStep({ network: network.name, listen_address: values.address?.trim() ?? "", location: "" }, c, values);
+export const publishStep = (c, network, values) =>
+  network && isOverlay(network)
+    ? forwardStep({ network: network.name, listen_address: values.address?.trim() ?? "", location: "" }, c, values)
+    : addDeviceStep(c, proxyName(values), "proxy", proxyOptions(network, values));
+
+/** @type {(network: Network | undefined, values: Values) => Part} is publishStep for the request that creates the container */
+export function portPart(network, values) {
+  if (!network || !isOverlay(network)) {
+    const name = proxyName(values);
+    const device = { type: "proxy", ...proxyOptions(network, values) };
+    const flags = pairs(device).flatMap((pair) => ["-d", `${name},${pair}`]);
+    return { flags, devices: { [name]: device }, body: { checked_proxies: [name] } };
   }
   const { protocol, port, listenPort } = portsOf(values);
-  /** @type {Config} */
-  const connection =
-    network?.type === "bridge" ? { connect: `${protocol}:0.0.0.0:${port}`, nat: "true" } : { connect: `${protocol}:127.0.0.1:${port}` };
-  return addDeviceStep(c, proxyName(values), "proxy", { listen: `${protocol}:0.0.0.0:${listenPort}`, ...connection });
+  const address = values.address?.trim() ?? "";
+  const host = address.includes(":") ? `[${address}]` : address;
+  const targetPorts = port.split(",");
+  const forwarded = { network: network.name, listen_address: address, protocol, listen_port: listenPort, target_port: port };
+  return {
+    flags: listenPort.split(",").flatMap((listen, n) => ["--publish", `${host}:${listen}:${targetPorts[n] ?? port}/${protocol}`]),
+    body: { forwarded_ports: [forwarded] },
+  };
 }
 
 /** @param {Values} values */

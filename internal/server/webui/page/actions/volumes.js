@@ -16,7 +16,7 @@ import { targetFlag, targetParameter } from "./placement.js";
 /** @import {Content} from "../core/html.js" */
 /** @import {Item} from "../core/inventory.js" */
 /** @import {Step} from "../core/tasks.js" */
-/** @import {Config, Container, Pool, Project, Volume} from "../core/types.js" */
+/** @import {Container, Pool, Project, Volume} from "../core/types.js" */
 /** @import {Action} from "../widgets/action.js" */
 /** @import {Values} from "../widgets/fields.js" */
 /** @import {Target} from "./configuration.js" */
@@ -111,13 +111,15 @@ function keptVolumeField({ container: c, project }, volumes, { name = "", pool }
   ];
 }
 
-/** @type {(c: Container, name: string, disk: Config) => Step} attaches an empty volume during a restart, which copies the files */
-function persistStep(c, name, disk) {
+/** @type {(c: Container, body: object, command?: string) => Step} the daemon deletes a new volume unless it adds the disk */
+function persistStep(c, body, command) {
   const url = containerURL(c, "/persist");
-  const body = { devices: { [name]: { type: "disk", ...disk } } };
   return {
-    command: incus("", "query", "--wait", "-X", "POST", url, "-d", JSON.stringify(body)),
-    run: (task) => task.request("POST", url, body),
+    command: command ?? incus("", "query", "--wait", "-X", "POST", url, "-d", JSON.stringify(body)),
+    run(task) {
+      task.isEdit = true;
+      return task.request("POST", url, body);
+    },
   };
 }
 
@@ -156,8 +158,12 @@ export function addVolume(item) {
       if (!pool || !name) return [];
       const device = freeDeviceName(c, "data");
       const disk = { pool, source: name, path: directory.trim() };
-      const attach = guarded(c, restart ? persistStep(c, device, disk) : addDeviceStep(c, device, "disk", disk));
-      return volume ? [attach] : [createVolumeStep({ ...c, pool, name }, size), attach];
+      const body = { devices: { [device]: { type: "disk", ...disk } }, new_volumes: volume ? undefined : [{ pool, name, size }] };
+      if (restart) return [guarded(c, persistStep(c, body))];
+      const attach = addDeviceStep(c, device, "disk", disk);
+      if (volume) return [guarded(c, attach)];
+      const commands = `${createVolumeStep({ ...c, pool, name }, size).command}\n${attach.command}`;
+      return [guarded(c, persistStep(c, { ...body, keep_running: true }, commands))];
     },
   };
 }

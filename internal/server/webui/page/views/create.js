@@ -1,9 +1,9 @@
 // The form that creates a container.
 
 import { defaultRetention, needsRepository, writable } from "../actions/backups.js";
-import { chosenVolume, createSteps, keptVolumes, volumeKey } from "../actions/create.js";
+import { chosenVolume, createSteps, keptVolumes, needsValidEnvironment, volumeKey } from "../actions/create.js";
 import { rootDisk } from "../actions/devices.js";
-import { imageFields, remoteChoices } from "../actions/image_source.js";
+import { imageFields, isApplication, remoteChoices } from "../actions/image_source.js";
 import { nameField } from "../actions/naming.js";
 import { memberField } from "../actions/placement.js";
 import { publishFields, publishObstacle } from "../actions/ports.js";
@@ -125,6 +125,7 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
   const obstacle =
     needsQuorum() ||
     needsVolumesMember(draft) ||
+    needsValidEnvironment(draft) ||
     (pools.length > 0 ? "" : "There is no storage pool. An administrator creates one with: incus storage create");
   /** @type {(key: string, name: string) => Content} a project with a limit needs one on each container */
   const settingField = (key, name) =>
@@ -181,7 +182,7 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
           help: "Its files get a volume of their own, which outlives an update or a rebuild.",
         }),
         values.directory?.trim() && !chosenVolume(draft) && volumeSizeField(project, draft.pool),
-        !["docker", "registry"].includes(values.origin ?? "") &&
+        !isApplication(values, draft.images) &&
           textField("sshKey", "Public SSH key of root", {
             placeholder: "ssh-ed25519 AAAA…",
             pattern: "\\s*(ssh|ecdsa|sk)-\\S+ .+",
