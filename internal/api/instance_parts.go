@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 	"incusd/internal/peer"
 	"incusd/internal/raftstore"
 	"incusd/internal/state"
+	"incusd/internal/workload/placement"
 )
 
 // authorizeParts applies the checks that the routes of volumes and forwards make before their handlers. The commands check the rest.
@@ -30,6 +32,29 @@ func (s *Server) authorizeParts(c *call, view *raftstore.View, project string, p
 		return api.AsError(err).WithHint("that project has the networks; ask an administrator to forward the ports")
 	}
 	return nil
+}
+
+// placeParts is placeLaunch for a request with parts. If the cluster chooses a member that would ignore them, this one takes the
+// instance, unless the request, a placement group or this member's own settings restrict the choice.
+func (s *Server) placeParts(c *call, view *raftstore.View, l placement.Launch) (*state.Member, error) {
+	m, err := s.placeLaunch(c, view, l)
+	if err != nil {
+		return nil, err
+	}
+	refusal := s.requirePartsOn(c, m)
+	if refusal == nil {
+		return m, nil
+	}
+	s.cfg.Placement.Release(c.Context(), l.Instance)
+	config, _ := view.Expand(l.Instance)
+	self, ok := s.self(view)
+	if !ok || cmp.Or(self.Config["scheduler.instance"], "all") != "all" || c.param("target")+config[state.PlacementGroupKey] != "" {
+		return nil, refusal
+	}
+	if _, err := placement.Named(view.View, l.Instance.Project, self.Name); err != nil {
+		return nil, refusal
+	}
+	return nil, nil
 }
 
 // requirePartsOn refuses to forward a request with parts to a member that would ignore them. m is nil for this member.

@@ -113,12 +113,11 @@ func (s *Server) instancesPost(c *call, view *raftstore.View, project string) (r
 		return reply{}, err
 	}
 	launch := launchOf(view, project, post, nil)
-	m, err := s.placeLaunch(c, view, launch)
-	if err == nil && post.NeedsExtension() {
-		if err = s.requirePartsOn(c, m); err != nil {
-			s.cfg.Placement.Release(c.Context(), launch.Instance)
-		}
+	place := s.placeLaunch
+	if post.NeedsExtension() {
+		place = s.placeParts
 	}
+	m, err := place(c, view, launch)
 	if err != nil || m != nil {
 		return s.forward(c, m), err
 	}

@@ -16,7 +16,7 @@ import { attachable } from "./volumes.js";
 
 /** @import {Identity} from "../core/containers.js" */
 /** @import {Step} from "../core/tasks.js" */
-/** @import {Config, Image, Network, Operation, Project, Volume} from "../core/types.js" */
+/** @import {Config, Image, Network, Project, Volume} from "../core/types.js" */
 /** @import {Values} from "../widgets/fields.js" */
 
 /**
@@ -143,9 +143,7 @@ function launchStep(draft) {
     async run(task) {
       await requireNoKeptVolume(draft);
       try {
-        /** @type {Operation} */
-        const { metadata } = await task.request("POST", path`/1.0/instances?project=${c.project}` + targetParameter(target), body);
-        task.note(metadata?.warning);
+        await task.request("POST", path`/1.0/instances?project=${c.project}` + targetParameter(target), body);
       } catch (error) {
         const wasAccepted = asAPIError(error).status === 0;
         if (wasAccepted && (await get(containerURL(c)).catch(() => null)))

@@ -128,6 +128,7 @@ export class Task {
     const { hint = "", detail = "" } = operation.metadata ?? {};
     if (operation.status_code !== 200) throw new APIError(operation.err || operation.status, 0, String(hint), String(detail));
     this.note(operation.metadata?.remains);
+    this.note(operation.metadata?.warning);
     return operation;
   }
 

@@ -14,7 +14,7 @@ import { containerPage, isTrue } from "../core/containers.js";
 import { qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { retentionText } from "../core/keys.js";
-import { useResource } from "../core/resource.js";
+import { joined, useOptional, useResource } from "../core/resource.js";
 import { navigate } from "../core/router.js";
 import * as sources from "../core/sources.js";
 import { runTask } from "../core/tasks.js";
@@ -85,9 +85,9 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
   const [isBusy, setBusy] = useState(false);
   const projectNames = projects.map((p) => p.name).toSorted((a, b) => Number(b === "default") - Number(a === "default"));
   const project = projects.find((p) => p.name === (values.project ?? projectNames[0])) ?? projects[0];
-  const profiles = useResource(sources.profilesOf(project.name));
-  const applied = ["default", values.profile].map((name) => profiles.value?.find((profile) => profile.name === name));
-  const otherProfiles = profiles.value?.map((profile) => profile.name).filter((name) => name !== "default") ?? [];
+  const profiles = useOptional(useResource(sources.profilesOf(project.name)));
+  const applied = ["default", values.profile].map((name) => profiles?.find((profile) => profile.name === name));
+  const otherProfiles = profiles?.map((profile) => profile.name).filter((name) => name !== "default") ?? [];
   /** @type {Config} */
   const config = { ...applied[0]?.config, ...applied[1]?.config };
   const inherited = { ...applied[0]?.devices, ...applied[1]?.devices };
@@ -126,6 +126,7 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
     needsQuorum() ||
     needsVolumesMember(draft) ||
     needsValidEnvironment(draft) ||
+    (profiles ? "" : "The profiles are not loaded.") ||
     (pools.length > 0 ? "" : "There is no storage pool. An administrator creates one with: incus storage create");
   /** @type {(key: string, name: string) => Content} a project with a limit needs one on each container */
   const settingField = (key, name) =>
@@ -135,7 +136,7 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
     inheritedNetwork,
     networks.map((network) => network.name),
   );
-  const isKnown = profiles.value || profiles.error; // a list keeps its selection when a default arrives later
+  const isKnown = Boolean(profiles); // a list keeps its selection when a default arrives later
   const button = html`<button type="submit" class="primary" aria-disabled=${isBusy || Boolean(obstacle)}>
     <${Icon} name="start" /> Create and start
   </button>`;
@@ -199,19 +200,16 @@ function Form({ projects, images, pools, networks, repositories, volumes }) {
 }
 
 export function Create() {
-  const resources = {
+  const resource = joined({
     projects: useResource(sources.projects),
     images: useResource(sources.images),
     pools: useResource(sources.pools),
     networks: useResource(sources.networks),
     repositories: useResource(sources.repositories),
     volumes: useResource(sources.volumes),
-  };
-  const all = Object.values(resources);
-  const choices = Object.fromEntries(Object.entries(resources).map(([name, { value }]) => [name, value ?? []]));
-  const isSettled = all.every(({ value, error }) => value || error);
-  const resource = { value: isSettled ? choices : undefined, error: all.find(({ error }) => error)?.error };
-  const form = () =>
-    resources.projects.value?.length ? html`<${Form} ...${choices} />` : notice("doubt", "You have access to no project.");
+  });
+  /** @param {Choices} choices */
+  const form = (choices) =>
+    choices.projects.length > 0 ? html`<${Form} ...${choices} />` : notice("doubt", "You have access to no project.");
   return html`${heading("Create a container")}${loaded(resource, form)}`;
 }
