@@ -2722,6 +2722,10 @@ paths:
           in: query
           description: Interrupt the instance's exports.
           schema: {type: boolean}
+        - name: kill
+          in: query
+          description: Kill a running container first. It implies `force`.
+          schema: {type: boolean}
         - name: moved
           in: query
           description: Fail if it has changed since its transfer to another cluster began.
@@ -13195,7 +13199,7 @@ components:
         action:
           type: string
         epoch:
-          description: '`epoch`, if not 0, makes a takeover fail if the Replica has another one.'
+          description: '`epoch`, if not 0, makes a switchover or a takeover fail if the Replica has another one.'
           type: integer
           format: uint64
         kill_after:
