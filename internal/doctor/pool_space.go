@@ -22,6 +22,8 @@ import (
 const (
 	// A pool is nearly full from nearlyFullRatio, and stays so down to relievedRatio, so that its warning does not flap.
 	nearlyFullRatio, relievedRatio = 0.9, 0.88
+	// From fullRatio, and down to easedRatio, the problem is an error, so that the warning alerts again.
+	fullRatio, easedRatio = 0.98, 0.96
 	// usersTimeout bounds the wait for the usage of volumes. Those that take longer appear after a later check.
 	usersTimeout = 5 * time.Second
 	// maxUsers is the number of users that a problem names.
@@ -42,8 +44,8 @@ type PoolSpaces struct {
 	// LocalVolume returns a custom volume as this member has it.
 	LocalVolume func(row *state.Entity) (storage.Pool, storage.Volume, error)
 
-	// reported has the IDs of the pools that the last call of Problems has returned.
-	reported []string
+	// reported has the severities that the last call of Problems has returned, by pool ID.
+	reported map[string]string
 }
 
 // Measure returns the space of the available pools, by name. It blocks for less than a second.
@@ -67,21 +69,25 @@ func (s *PoolSpaces) Measure(ctx context.Context) map[string]storage.Space {
 // Problems returns a problem for each pool that is nearly full. It must not be called concurrently.
 func (s *PoolSpaces) Problems(ctx context.Context, view *state.View, member string) (problems []api.HostProblem) {
 	spaces, before := s.Measure(ctx), s.reported
-	s.reported = nil
+	s.reported = map[string]string{}
 	for _, pool := range s.Pools() {
 		space := spaces[pool.Name]
 		fullest := slices.MaxFunc(space.Resources(), func(a, b storage.Resource) int { return cmp.Compare(a.Ratio, b.Ratio) })
-		if fullest.Ratio < relievedRatio || fullest.Ratio < nearlyFullRatio && !slices.Contains(before, pool.ID) {
+		if fullest.Ratio < relievedRatio || fullest.Ratio < nearlyFullRatio && before[pool.ID] == "" {
 			continue
 		}
 		cause := fmt.Sprintf("the storage pool %q is nearly full: it has used %d%% of %s (%s of %s free)", pool.Name,
 			int(100*fullest.Ratio), fullest.Description, textfmt.DecimalSize(space.Free), textfmt.DecimalSize(space.Size()))
-		if users := largest(s.usersOf(ctx, view, member, pool)); len(users) > 0 {
+		if users := largest(s.usersOf(ctx, view, member, pool), space.Used); len(users) > 0 {
 			cause += warnings.LargestUsers + strings.Join(users, ", ")
 		}
-		s.reported = append(s.reported, pool.ID)
+		severity := api.SeverityWarning
+		if fullest.Ratio >= fullRatio || fullest.Ratio >= easedRatio && before[pool.ID] == api.SeverityError {
+			severity = api.SeverityError
+		}
+		s.reported[pool.ID] = severity
 		problems = append(problems, api.HostProblem{
-			Severity: api.SeverityWarning, Code: string(findings.PoolDegraded), PoolID: pool.ID, Cause: cause, Remedy: fullest.Remedy,
+			Severity: severity, Code: string(findings.PoolDegraded), PoolID: pool.ID, Cause: cause, Remedy: fullest.Remedy,
 		})
 	}
 	return problems
@@ -124,10 +130,17 @@ func (s *PoolSpaces) usersOf(ctx context.Context, view *state.View, member strin
 	return sizes
 }
 
-// largest describes the users that take the most space, the largest first.
-func largest(sizes map[string]int64) []string {
+// largest describes the users that take the most space, the largest first. The rest of the used bytes leads if it exceeds them all.
+func largest(sizes map[string]int64, used int64) []string {
+	describe := func(name string, size int64) string { return fmt.Sprintf("%s (%s)", name, textfmt.DecimalSize(size)) }
 	names := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int { return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b)) })
-	return collect.Map(names[:min(len(names), maxUsers)], func(name string) string {
-		return fmt.Sprintf("%s (%s)", name, textfmt.DecimalSize(sizes[name]))
-	})
+	users := collect.Map(names[:min(len(names), maxUsers)], func(name string) string { return describe(name, sizes[name]) })
+	rest := used
+	for _, size := range sizes {
+		rest -= size
+	}
+	if len(names) > 0 && rest > sizes[names[0]] {
+		return slices.Insert(users, 0, describe("snapshots and other data", rest))
+	}
+	return users
 }

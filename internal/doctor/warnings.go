@@ -75,9 +75,15 @@ func reportedWarnings(member string, report *api.MemberReport) (seen []state.Pro
 		if p.NetworkID != "" {
 			w.Project = api.DefaultProject
 		}
-		isRepeated := slices.ContainsFunc(seen, func(s state.Problem) bool { return s.Type == w.Type && s.Entity == w.Entity })
-		if kind.HostSeverity != "" && !isRepeated {
+		if kind.Code == findings.PoolDegraded && p.Severity == api.SeverityError {
+			w.Severity = api.WarningHigh
+		}
+		switch n := slices.IndexFunc(seen, func(s state.Problem) bool { return s.Type == w.Type && s.Entity == w.Entity }); {
+		case kind.HostSeverity == "":
+		case n < 0:
 			seen = append(seen, w)
+		case w.Severity == api.WarningHigh:
+			seen[n].Severity = w.Severity
 		}
 	}
 	return seen

@@ -77,10 +77,10 @@ func (f *Forward) Targets() []netip.Addr {
 	return all
 }
 
-// mayFailWith reports whether clients may lose a forward while a member is down. A cluster-wide one survives if another member can
-// announce its address in a subnet. An announcement does not change the route of a router, and the cluster cannot see to which
-// member that route leads.
-func (v *View) mayFailWith(f *Forward, member string) bool {
+// mayFailWith reports whether clients may lose a forward while a member is down. A cluster-wide one survives if the member with
+// the ID target can announce its address in a subnet. An announcement does not change the route of a router, and the cluster cannot see
+// to which member that route leads.
+func (v *View) mayFailWith(f *Forward, member, target string) bool {
 	if f.MemberID != "" {
 		return f.MemberID == member
 	}
@@ -89,10 +89,7 @@ func (v *View) mayFailWith(f *Forward, member string) bool {
 	}
 	listen, _ := netip.ParseAddr(f.Listen) // the command has validated it
 	// The announcing member reports a floating address as a subnet of one address.
-	hasListen := func(subnet netip.Prefix) bool { return !subnet.IsSingleIP() && subnet.Contains(listen) }
-	return !slices.ContainsFunc(v.Hosts(), func(m *Member) bool {
-		return m.ID != member && slices.ContainsFunc(v.HostSubnets(m.ID), hasListen)
-	})
+	return !slices.ContainsFunc(v.HostSubnets(target), func(subnet netip.Prefix) bool { return !subnet.IsSingleIP() && subnet.Contains(listen) })
 }
 
 // requires returns the newest feature among the fields that are set.

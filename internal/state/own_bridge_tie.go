@@ -45,12 +45,12 @@ func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
 		return tie
 	}
 	forwards := b.overlayForwardsTo(i)
-	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return !b.view.mayFailWith(f, i.MemberID) }) {
+	if len(forwards) == 0 || slices.ContainsFunc(forwards, func(f *Forward) bool { return !b.view.mayFailWith(f, i.MemberID, target) }) {
 		return HostTie{}
 	}
 	network, _ := b.view.Entity(forwards[0].NetworkID)
 	if forwards[0].MemberID == "" {
-		return b.routedTie(forwards[0], network)
+		return b.routedTie(forwards[0], network, target)
 	}
 	return HostTie{
 		Cause: fmt.Sprintf("its forward on overlay %q exists only on %s", network.Name, b.view.MemberName(i.MemberID)),
@@ -60,7 +60,7 @@ func (b *OwnBridges) TieInFailure(i *Instance, target string) HostTie {
 }
 
 // routedTie describes a routed forward of a network that may fail with a member.
-func (b *OwnBridges) routedTie(f *Forward, network *Entity) HostTie {
+func (b *OwnBridges) routedTie(f *Forward, network *Entity, target string) HostTie {
 	if b.isForTenant { // the forward may belong to another project
 		return HostTie{
 			Cause:  "its forward fails with the member to which a router leads it",
@@ -68,8 +68,8 @@ func (b *OwnBridges) routedTie(f *Forward, network *Entity) HostTie {
 		}
 	}
 	return HostTie{
-		Cause: fmt.Sprintf("its address %s is outside the other members' subnets, and fails with the member to which the router leads it",
-			f.Listen),
+		Cause: fmt.Sprintf("its address %s is outside the subnets of %s, and fails with the member to which the router leads it",
+			f.Listen, b.view.MemberName(target)),
 		Remedy: fmt.Sprintf("use an unused address of the LAN or, if the router chooses a member that is up, "+
 			"declare that: incus network forward set %s %s %s=true%s",
 			network.Name, f.Listen, api.ForwardRedundantRouteKey, api.ProjectFlag(network.Project)),

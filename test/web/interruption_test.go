@@ -36,14 +36,14 @@ func TestActionsFinishWithoutThePage(t *testing.T) {
 		result []string
 	}{
 		{"create", "", []string{"name=web", "target:m1", "network:net0", "directory=/data", "publish", "port=80", "listenPort=8080"},
-			[]string{"list web -c s -f csv", "RUNNING", "config device list web", "(?s)tcp-8080.*web-data"}},
+			[]string{"list web -c s -f csv", "RUNNING", "config device list web", "(?s)port-8080.*web-data"}},
 		{web + "/configuration", "Add a volume to web", []string{"directory=/etc/more", "name=more"},
 			[]string{"config device show web", "source: more"}},
 		{web + "/configuration", "Add a volume to web", []string{"directory=/root", "name=home", "restart"},
 			[]string{"config device show web", "source: home", "list web -c s -f csv", "RUNNING"}},
 		{web + "/network", "Add a rule for eth0", []string{"verdict:drop", "ports=22"},
 			[]string{"config device get web eth0 security.acls", "^web$", "network acl show web", `destination_port: "22"`}},
-		{web + "/network", "Remove the device tcp-8080", nil, []string{"config device list web", "^data\\ndata-2\\neth0\\nweb-data$"}},
+		{web + "/network", "Remove the device port-8080", nil, []string{"config device list web", "^data\\ndata-2\\neth0\\nweb-data$"}},
 		{web + "/configuration", "Rename web", []string{"name=shop"}, []string{"list -c ns -f csv", "^shop,RUNNING$"}},
 		{shop + "/snapshots", "Snapshot shop", []string{"name=saved"}, []string{"storage volume snapshot list local home -f csv", "saved"}},
 		{shop + "/snapshots", "Restore the snapshot saved", nil,

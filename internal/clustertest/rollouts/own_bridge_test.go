@@ -307,7 +307,7 @@ func TestForwardOfAnOrdinaryBridgeTiesItsContainerToTheHost(t *testing.T) {
 			c.patch("/1.0/networks/br0", "bridge.mode", "overlay")
 			c.launchOnBridge("web", protected()...)
 			c.awaitHolders("web", "m1")
-			const path, cause = "/1.0/networks/br0/forwards/10.97.0.5", "10.97.0.5 is outside the other members' subnets"
+			const path, cause = "/1.0/networks/br0/forwards/10.97.0.5", "10.97.0.5 is outside the subnets of m"
 			forward := map[string]any{"listen_address": "10.97.0.5", "config": api.ConfigMap{"target_address": "web"}}
 			c.must(c.Leader().Do(c.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
 			c.must(c.Leader().Do(c.Context(), "PUT", path, forward, nil))

@@ -11,7 +11,7 @@ import (
 var figures = regexp.MustCompile(`\b[a-f]*\d[\w.:µ-]*( ?([KMGT]i?B|[mµ]?s|(second|minute|hour|day)s?)\b)?`)
 
 // LargestUsers begins the part of a message that names the users of a pool, which change while its cause stays the same.
-const LargestUsers = ". Its largest users, without their snapshots: "
+const LargestUsers = ". Its largest users: "
 
 var largestUsers = regexp.MustCompile(regexp.QuoteMeta(LargestUsers) + `[^;]*`)
 

@@ -775,6 +775,15 @@ var cases = []struct {
 		[]string{"down too: m1 no longer has its address, so first run there: `incus admin cluster set-address"},
 	},
 	{
+		"a new DHCP lease, which only the mesh has followed", 3,
+		func(e *Evidence) {
+			e.withMesh().member("m3").Report.AddressProblem = "this host does not have the address"
+			e.member("m1").Report.Mesh.Links[1].Endpoint = "10.0.0.33:8443"
+			e.member("m2").Report.Mesh.Links[1].Endpoint = "10.0.0.33:8443"
+		},
+		[]string{"error address_wrong m3"}, []string{"incus admin cluster set-address"},
+	},
+	{
 		"a translated address at which the mesh reaches a member, except from one other", 3,
 		func(e *Evidence) {
 			e.withMesh().broken("m2", "m3", api.ReachTimeout)

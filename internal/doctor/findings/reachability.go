@@ -74,6 +74,9 @@ func (d *diagnosis) addressWrong(m Member) bool {
 	if len(reached) == 0 {
 		return len(failed) > 0 || !m.Report.ListensOnAll
 	}
+	if !m.Report.ListensOnAll { // the mesh has followed a new address, but the daemon still listens at the lost one
+		return true
+	}
 	// Only the mesh reaches m, which is normal behind NAT. A member that m cannot reach may have been unable to report its own failure.
 	return len(failed) > 0 || slices.ContainsFunc(d.Members, func(other Member) bool { return d.alive(other) && m.missesInMesh(other) })
 }

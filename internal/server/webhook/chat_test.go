@@ -162,6 +162,14 @@ func TestTestShowsTheAnswerWithoutSecrets(t *testing.T) {
 	if got, err := test(echo, config.Slack, "a"); err != nil || got.Delivered || !strings.Contains(got.Error, "/[redacted]?auth=[redacted]") {
 		t.Errorf("a malformed response: %+v, %v", got, err)
 	}
+	for body, isDelivered := range map[string]bool{"ok": true, "<!doctype html><title>Log in</title>": false} {
+		page := answering(func(*http.Request) string {
+			return fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+		})
+		if got, err := test(page, config.Slack, "a"); err != nil || got.Delivered != isDelivered {
+			t.Errorf("the answer %q: %+v, %v", body, got, err)
+		}
+	}
 	if _, err := test(dial, config.Slack, "b"); !errors.Is(err, api.NotFound) || !strings.HasSuffix(api.AsError(err).Hint, ": a") {
 		t.Errorf("an unknown webhook: %v", err)
 	}

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -194,10 +196,14 @@ func (t *target) post(ctx context.Context, hook *config.Webhook, key string, e a
 		return answer{}, fmt.Errorf("%+.200q", redact(hook, err.Error())) // the receiver may have chosen parts of the text
 	}
 	defer response.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(response.Body, maxResponse)) // the status alone decides
+	body, _ := io.ReadAll(io.LimitReader(response.Body, maxResponse))
 	got := answer{status: response.StatusCode, retryAfter: retryAfter(response.Header.Get("Retry-After")), body: string(body)}
 	if got.status/100 != 2 {
 		return got, fmt.Errorf("the receiver answered with the HTTP status %d", got.status)
+	}
+	// Slack labels its plain "ok" as HTML, so the content decides.
+	if config.IsChat(hook.Type) && strings.HasPrefix(http.DetectContentType(body), "text/html") {
+		return got, errors.New("the receiver answered with a web page, so the address is not that of a chat's webhook")
 	}
 	return got, nil
 }
