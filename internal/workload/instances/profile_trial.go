@@ -2,6 +2,7 @@ package instances
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -111,6 +112,11 @@ func (r *runner) try(ctx context.Context, view, after *state.View, i *state.Inst
 	had, next := i.Clone(), i.Clone()
 	had.Config, had.Devices = view.Expand(i)
 	had.Profiles = nil
+	if postponeReplacements(after, had, next) {
+		if err := r.checkNewDevices(view, after, i); err != nil {
+			return err
+		}
+	}
 	postponeGrowth(after, had, next)
 	volatile, err := spec.AssignNICs(after, next)
 	if err != nil {
@@ -131,6 +137,42 @@ func (r *runner) try(ctx context.Context, view, after *state.View, i *state.Inst
 		r.config.failure = err.Error()
 	}
 	return nil
+}
+
+// postponeReplacements keeps all devices but the root disk out of the trial of next if the change removes or alters one, and reports
+// whether it does. A device that returns is a new one: a NIC would have lost its addresses, and a tmpfs its files.
+func postponeReplacements(after *state.View, had, next *state.Instance) bool {
+	_, devices := after.Expand(next)
+	root, _ := state.RootDisk(had.Devices)
+	isReplaced := func(name string) bool { return name != root && !maps.Equal(had.Devices[name], devices[name]) }
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(had.Devices)), isReplaced) {
+		return false
+	}
+	for name := range collect.Merge(devices, had.Devices) {
+		if !isReplaced(name) {
+			continue
+		}
+		former, existed := had.Devices[name]
+		if !existed {
+			former = map[string]string{"type": "none"}
+		}
+		collect.Put(&next.Devices, name, former)
+	}
+	return true
+}
+
+// checkNewDevices refuses the devices of the view after if this host lacks something for them, unless it does for the present ones too.
+func (h *host) checkNewDevices(view, after *state.View, i *state.Instance) error {
+	quiet := slog.New(slog.DiscardHandler)
+	if _, err := checkHostDevices(view, i, h.cfg.NICs.CheckNIC, quiet); err != nil {
+		return nil
+	}
+	next := i.Clone()
+	if _, err := spec.AssignNICs(after, next); err != nil {
+		return err
+	}
+	_, err := checkHostDevices(after, next, h.cfg.NICs.CheckNIC, quiet)
+	return err
 }
 
 // postponeGrowth keeps a larger root disk out of the trial of next, because not every driver can shrink a mounted volume again. had has
