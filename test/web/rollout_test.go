@@ -77,7 +77,7 @@ func TestRollingRebootIsStartedPausedResumedAndFinished(t *testing.T) {
 	heldFormatIsReleased(i)
 }
 
-// heldFormatIsReleased edits the responses, because a real upgrade needs a second build.
+// heldFormatIsReleased edits the responses, because only a second build has a newer store format.
 func heldFormatIsReleased(i inspector) {
 	i.eval(`(() => {
 		const original = fetch, finding = {severity: "notice", code: "format_held", cause: "The format is held", next_step: "finish"};

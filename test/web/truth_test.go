@@ -90,6 +90,7 @@ func (b *browser) loadAnew(view, broken string) string {
 }
 
 func TestDialogThatWasLeftOpenDoesNotActOnAnotherState(t *testing.T) {
+	servers.Need(t, "nft", "dnsmasq")
 	s := newCluster(t, 2, 2)[0]
 	s.Incus("launch", "tiny", "db", "--target", "m1", "-c", "replication.interval=1h")
 	s.Incus("replica", "sync", "db")
@@ -100,6 +101,20 @@ func TestDialogThatWasLeftOpenDoesNotActOnAnotherState(t *testing.T) {
 	s.Incus("replica", "promote", "db")
 	b.fails("Switch over db", "The owner or the holder of the replica has changed")
 	want(s, "m2", "list db -c L -f csv")
+
+	s.Incus("snapshot", "create", "db", "saved")
+	b.visit("containers/default/db/snapshots")
+	b.begin("Restore the snapshot saved")
+	s.Incus("config", "device", "add", "db", "late", "disk", "source=tmpfs:", "path=/late")
+	b.fails("Restore the snapshot saved", "has other devices")
+	s.Incus("config", "device", "remove", "db", "late")
+
+	s.Incus("network", "create", "net0", "ipv4.address=10.7.0.1/24", "ipv6.address=none")
+	s.Incus("network", "forward", "create", "net0", "192.0.2.50", "--target", "m1")
+	b.visit("forwards")
+	b.begin("Delete the forward 192.0.2.50")
+	s.Incus("network", "forward", "port", "add", "net0", "192.0.2.50", "tcp", "80", "10.7.0.9", "--target", "m1")
+	b.fails("Delete the forward 192.0.2.50", "Somebody else has set its targets")
 
 	b.visit("members/m2")
 	b.begin("Evacuate m2")

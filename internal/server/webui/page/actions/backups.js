@@ -8,7 +8,7 @@ import { html } from "../core/html.js";
 import { excludesVolumes, isOfContainer, needsPermission } from "../core/inventory.js";
 import { choiceField, textField } from "../widgets/fields.js";
 import { keyField } from "../widgets/key_fields.js";
-import { containerTarget, editSettings, guarded, inheritedValue, needsContainer } from "./configuration.js";
+import { containerTarget, editSettings, guardedRestore, inheritedValue, needsContainer } from "./configuration.js";
 import { forEach } from "./containers.js";
 import { changeSettings, overridesOf } from "./overrides.js";
 import { targetFlag, targetParameter } from "./placement.js";
@@ -189,7 +189,7 @@ export const restoreBackup = (c, status, backup) => ({
   steps(values) {
     const options = { disk_only: Boolean(values.diskonly), overwrite: values.overwrite ? status.subject_id : "" };
     const step = restoreStep(c, backup, { name: c.name, replace: true, ...options });
-    return [guarded(c, { ...step, command: [step.command, ...restoreFlags(values)].join(" ") })];
+    return [guardedRestore(c, { ...step, command: [step.command, ...restoreFlags(values)].join(" ") })];
   },
 });
 

@@ -2,7 +2,7 @@
 
 import { APIError, asAPIError, call, get } from "../core/api.js";
 import { needsMember, needsQuorum } from "../core/cluster.js";
-import { asksForReplica, containerURL, lifetimeKey } from "../core/containers.js";
+import { asksForReplica, containerURL, isActive, lifetimeKey } from "../core/containers.js";
 import { incus, pairs, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { plain } from "../core/keys.js";
@@ -72,6 +72,21 @@ async function reload(seen) {
   if (current.ephemeral && !seen.ephemeral) throw new Error(`${qualified(seen)} is now ephemeral; nothing was changed`);
   return current;
 }
+
+/** @param {Container} c what a restore would kill or detach */
+const atStake = (c) => JSON.stringify([isActive(c), Object.entries(c.expanded_devices ?? {}).toSorted()]);
+
+/** @type {(seen: Container, step: Step) => Step} is guarded for a restore, whose dialog also describes the power state and the devices */
+export const guardedRestore = (seen, step) => ({
+  ...step,
+  async run(task) {
+    if (atStake(await reload(seen)) !== atStake(seen)) {
+      const message = `${qualified(seen)} was started or stopped meanwhile, or has other devices; nothing was changed`;
+      throw new APIError(message, 412, "close the dialog, and open it again");
+    }
+    await step.run(task);
+  },
+});
 
 /** @type {(seen: Container, step: Step) => Step} the step runs only on the container that the user has seen */
 export const guarded = (seen, step) => ({ ...step, run: (task) => reload(seen).then(() => step.run(task)) });

@@ -270,6 +270,10 @@ export const removeDefaultTarget = (f) => ({
   ],
 });
 
+/** @param {Pick<Forward, "config"> & Partial<Pick<Forward, "ports">>} f */
+const targetsOf = ({ ports, config }) =>
+  [...(ports ?? []).map((port) => `${portKey(port)} to ${port.target_address}`), config.target_address].filter(Boolean).join(", ");
+
 /** @type {(f: NetworkForward) => Action} */
 export const deleteForward = (f) =>
   deletion({
@@ -277,6 +281,7 @@ export const deleteForward = (f) =>
     obstacle: needsQuorum(),
     effect: "This ends the forwarding of all ports of the address.",
     url: forwardURL(f),
+    verify: (current) => requireUnchanged("its targets", targetsOf(f), targetsOf(current)),
     command: incus("", ...forwardWords(f, ["delete"])),
     list: "forwards",
   });

@@ -6,7 +6,7 @@ import { date, incus, qualified } from "../core/format.js";
 import { html } from "../core/html.js";
 import { needsPermission } from "../core/inventory.js";
 import { checkField, textField } from "../widgets/fields.js";
-import { containerTarget, editSettings, guarded, needsContainer } from "./configuration.js";
+import { containerTarget, editSettings, guarded, guardedRestore, needsContainer } from "./configuration.js";
 import { forEach } from "./containers.js";
 
 /** @import {Item} from "../core/inventory.js" */
@@ -88,7 +88,7 @@ const snapshotURL = (c, s) => containerURL(c, path`/snapshots/${s.name}`);
  * @type {(c: Container, s: Snapshot, verb: string, run: Step["run"], flags?: string[]) => Step}
  */
 const snapshotStep = (c, s, verb, run, flags = []) =>
-  guarded(c, {
+  (verb === "restore" ? guardedRestore : guarded)(c, {
     command: incus(c.project, "snapshot", verb, c.name, s.name, ...flags),
     async run(task) {
       /** @type {Snapshot} */

@@ -17,6 +17,9 @@ import { Store, useStore } from "./store.js";
  * @property {string} [obstacle] why it is skipped
  */
 
+/** The detail of the error of an operation whose end the page has missed. */
+export const unknownOutcome = "outcome_unknown";
+
 /** A step throws Skipped if it finds that it has nothing to do. */
 export class Skipped extends Error {}
 
@@ -119,8 +122,13 @@ export class Task {
       }
     } catch (thrown) {
       const error = asAPIError(thrown);
-      if (error.status === 0) error.hint = "the operation may still be running; check before you retry";
-      throw error;
+      const cause = error.status === 404 ? "Its member has restarted" : error.message;
+      throw new APIError(
+        `The outcome is unknown. ${cause}`,
+        0,
+        "the operation may have succeeded or may still run; check before you retry",
+        unknownOutcome,
+      );
     } finally {
       this.operations.delete(begun.id);
     }

@@ -119,7 +119,8 @@ function Dialog({ opening }) {
   useStore(tasks);
   useLayoutEffect(() => {
     // Without text to lose, the dialog does not wait for the end of an operation that the server has accepted.
-    if (task?.operations.size && !dialog.current?.querySelector("input:not([type=checkbox]), textarea")) dialog.current?.close();
+    if (task?.operations.size && !dialog.current?.querySelector("input:not([type=checkbox], [type=hidden]), textarea"))
+      dialog.current?.close();
   });
 
   const steps = action.obstacle ? [] : action.steps(values).filter((step) => !done.includes(step.command));

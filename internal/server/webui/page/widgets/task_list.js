@@ -3,7 +3,7 @@
 import { duration } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useStore } from "../core/store.js";
-import { progressOf, tasks } from "../core/tasks.js";
+import { progressOf, tasks, unknownOutcome } from "../core/tasks.js";
 import { badge, button, errorText, preformatted } from "./parts.js";
 
 /** @import {Task} from "../core/tasks.js" */
@@ -18,6 +18,7 @@ function outcome(task) {
   if (task.isRunning) return badge(task.isCancelled ? "Cancelling" : "In progress", "doubt");
   if (task.hasSucceeded()) return badge("Done", "good");
   if (task.isCancelled) return badge("Cancelled", "quiet");
+  if (task.failures.some(({ error }) => error.detail === unknownOutcome)) return badge("Outcome unknown", "doubt");
   const hasFailures = task.failures.length > 0;
   if (task.completed.some((step) => step.subject)) return badge("Partly done", hasFailures ? "bad" : "doubt");
   return hasFailures ? badge("Failed", "bad") : badge("Skipped", "doubt");

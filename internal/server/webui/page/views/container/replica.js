@@ -3,6 +3,7 @@
 import { discardCopy, recoverCopy } from "../../actions/problems.js";
 import { needsTakeover, promote, protect, switchOver, sync, unprotect, verify } from "../../actions/replicas.js";
 import { path } from "../../core/api.js";
+import { needsMember } from "../../core/cluster.js";
 import { setting } from "../../core/containers.js";
 import { ago, date } from "../../core/format.js";
 import { html } from "../../core/html.js";
@@ -48,8 +49,8 @@ function replicaCard(item) {
     facts({
       State: html`${badge(r.state)} ${r.failure}`,
       Failover: html`${badge(r.failover)} ${r.failover_reason}`,
-      "Runs on": html`${memberLink(r.owner)}${!r.owner_online && " (not responding)"}`,
-      "Replica on": r.holder && html`${memberLink(r.holder)}${!r.holder_online && " (not responding)"}`,
+      "Runs on": html`${memberLink(r.owner)}${(!r.owner_online || needsMember(r.owner)) && " (not responding)"}`,
+      "Replica on": r.holder && html`${memberLink(r.holder)}${(!r.holder_online || needsMember(r.holder)) && " (not responding)"}`,
       "Last round": replicaAge(r),
       Interval: setting(c, "replication.interval") || (r.interval !== "0s" && `${r.interval} (default)`),
       Verified: ago(r.verified_at),
