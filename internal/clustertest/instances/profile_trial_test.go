@@ -77,6 +77,25 @@ func TestRefusedRemovalOfAProfilesNICKeepsItsAddress(t *testing.T) {
 	})
 }
 
+func TestTrialOfAProfileReplacesNoDevice(t *testing.T) {
+	fixture.Virtual(t, func(t *testing.T) {
+		c, all := newProfileCluster(t)
+		source := t.TempDir()
+		fixture.Must(t, all[0].Do(c.Context(), "PUT", "/1.0/profiles/default", profileWith(map[string]string{"a": source}), nil))
+		c.Advance(time.Second) // the reconciliations end
+		slow, done := make(chan struct{}), make(chan error, 1)
+		all[2].Containers.OnResize = func() { <-slow }
+		put := profileWith(map[string]string{"b": source})
+		put.Config = api.ConfigMap{"limits.memory": "1GiB"}
+		go func() { done <- all[0].Do(t.Context(), "PUT", "/1.0/profiles/default", put, nil) }()
+		c.Eventually("the trial has begun", wantMemory(all[1], 1<<30))
+		during := wantMounts(all[1], "a="+source)()
+		close(slow)
+		fixture.RequireMentions(t, <-done, "not saved")
+		fixture.Must(t, during)
+	})
+}
+
 func TestTrialOfAProfileEndsAfterACrash(t *testing.T) {
 	for crashed, name := range []string{"the requested member", "the owner"} {
 		t.Run(name, func(t *testing.T) {

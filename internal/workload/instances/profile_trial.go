@@ -148,7 +148,7 @@ func postponeReplacements(after *state.View, had, next *state.Instance) bool {
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(had.Devices)), isReplaced) {
 		return false
 	}
-	for name := range collect.Merge(devices, had.Devices) {
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(devices)), maps.Keys(had.Devices)) {
 		if !isReplaced(name) {
 			continue
 		}
