@@ -35,14 +35,14 @@ func TestRollingRebootKeepsThirtyContainers(t *testing.T) {
 			return addresses, members
 		}
 		addresses, homes := endpoints()
-		forward := api.NetworkForwardsPost{ListenAddress: "192.0.2.50"}
+		forward := api.NetworkForwardsPost{ListenAddress: "10.98.0.50"}
 		forward.Config = api.ConfigMap{api.ForwardTargetKey: strings.Fields(addresses["c0"])[0]}
 		fixture.Must(t, c.m1.Do(c.Context(), "POST", "/1.0/networks/br0/forwards", forward, nil))
 		check := func(via *clustertest.Server) (members map[string]string) {
 			t.Helper()
 			now, members := endpoints()
 			var shown api.NetworkForward
-			fixture.Must(t, via.Do(c.Context(), "GET", "/1.0/networks/br0/forwards/192.0.2.50", nil, &shown))
+			fixture.Must(t, via.Do(c.Context(), "GET", "/1.0/networks/br0/forwards/10.98.0.50", nil, &shown))
 			running := len(c.m1.Containers.Running()) + len(c.m2.Containers.Running()) + len(c.m3.Containers.Running())
 			if !maps.Equal(now, addresses) || shown.AnnouncedBy != members["c0"] || running != 30 {
 				t.Fatalf("%d run; the forward is on %s; the members are %v, and the addresses %v", running, shown.AnnouncedBy, members, now)
